@@ -125,3 +125,16 @@ async fn the_pulls_of_a_team_are_shown_with_the_period_of_its_adoption_report() 
     assert!(pulls.contains(&format!(r#"value="{first_day}T00:00""#)), "{pulls}");
     assert!(pulls.contains("<p>1 pull by "), "{pulls}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_with_a_port_in_its_middle_gets_the_name_that_works() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let log = "$ docker pull cache.example/all/registry.example:5000/app:1\ninvalid reference format";
+
+    let address = admin.send("/ui/why", &[("text", log)]).await.location;
+
+    let page = admin.open(&address).await.html;
+    assert!(page.contains("pull cache.example/all/registry.example/app:1 instead"), "{page}");
+}

@@ -154,9 +154,11 @@ impl<'a> WhyPage<'a> {
         let (reason, advice) = reason_and_advice(cause, &name);
         self.finding = self.finding_for(cause, &reason);
         self.badge = Some(self.badge_for(cause));
-        // The advice for missing content depends on what the upstreams have answered.
-        let usual = if is_not_found(cause) { &why.advice } else { cause.general_advice() };
-        advice.unwrap_or(usual).clone_into(&mut self.advice);
+        // The advice for missing content depends on what the upstreams have answered, and that for a name which the
+        // client has refused on the name.
+        let is_specific = is_not_found(cause) || (cause == Cause::InvalidRequest && self.story.is_none());
+        let advice = if is_specific { &why.advice } else { advice.unwrap_or(cause.general_advice()) };
+        advice.clone_into(&mut self.advice);
 
         let changeable = upstream.filter(|upstream| self.visit.may_change(upstream.group_id));
         self.action = self.suggested_action(cause, changeable.map(|upstream| upstream.id));
@@ -211,7 +213,7 @@ impl<'a> WhyPage<'a> {
             }
             (Cause::Rule, Some(id)) => Some(("View filters", format!("/ui/upstreams/{id}#filters"))),
             (Cause::Rule, None) => registry.map(|id| ("View rules", format!("/ui/policy?in={id}"))),
-            (Cause::SignIn, _) if self.visit.is_admin() => Some(("Create a token", "/ui/settings/tokens".to_owned())),
+            (Cause::SignIn, _) if self.visit.is_admin() => Some(("View tokens", "/ui/settings/tokens".to_owned())),
             (Cause::Storage | Cause::Gateway, _) if self.visit.is_admin() => {
                 Some(("View cluster", "/ui/cluster".to_owned()))
             }
