@@ -2,7 +2,8 @@
 //! client or endpoint makes the change.
 //!
 //! What matters only to images in use is a hazard only if there are any. Setting up a registry with new upstreams
-//! therefore asks nothing, unless it publishes an account, gives up owned names or puts them under a cooldown.
+//! therefore asks nothing, unless it publishes an account, escapes a rule, gives up owned names or puts them under a
+//! cooldown.
 
 mod access;
 pub(crate) mod admission;
@@ -10,6 +11,7 @@ mod displacement;
 mod falling_through;
 mod first_pulls;
 mod lineup;
+mod missed_rules;
 mod moved_images;
 mod owned_names;
 pub(crate) mod pins;
@@ -113,6 +115,12 @@ impl Examiner {
                 let group = after.groups.iter().find(|group| group.id == new.registry.group);
                 if let Some(group) = group.filter(|group| self.caller.can_see(group.id)) {
                     found.extend(owned_names::in_cooldown(&owned, new, group, || policies.of(group.id), now));
+                }
+
+                for group in &after.groups {
+                    if [new.registry.group, GroupId::COMPANY].contains(&group.id) && self.caller.can_see(group.id) {
+                        found.extend(missed_rules::hazards(old, new, group, now));
+                    }
                 }
             }
         }

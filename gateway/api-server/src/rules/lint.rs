@@ -35,6 +35,12 @@ pub(crate) fn may_create_upstream(registry: &RegistryView, name: &str) -> bool {
     registry.registry.auto_upstreams && !is_behind_proxy() && (host.contains('*') || is_eligible())
 }
 
+/// Whether `host` differs from the rule's host only by its port, and perhaps by a path.
+pub(crate) fn leaves_out_port(rule: &Rule, host: &str) -> bool {
+    let name = rule.image.as_str().split_once('/').map(|(name, _)| name);
+    name.and_then(|name| host.strip_prefix(name)).is_some_and(|rest| rest.starts_with(':'))
+}
+
 /// Like [`may_create_upstream`], but only for a well-known host. Any other one may be a typo.
 pub(crate) fn is_at_known_new_host(registry: &RegistryView, name: &str) -> bool {
     let host = name.split('/').next().and_then(|host| host.parse::<Namespace>().ok());

@@ -10,7 +10,7 @@ use roadstead_synthetic::registry::{Auth, Config, Fault, TokenAuth, Upstream};
 use serde_json::{Value, json};
 
 use crate::support::answer::Answer;
-use crate::support::api::{ApiFixture, of_group};
+use crate::support::api::{ApiFixture, Reply, of_group};
 use crate::support::gateway::{GatewayFixture, eventually};
 use crate::support::internet::PublicHosts;
 
@@ -356,6 +356,26 @@ async fn a_rule_is_offered_both_ports_if_both_have_an_upstream() {
         let trial = fixture.try_denial(&format!("{HOST}:{port}/app")).await;
         assert!(trial.contains(r#""doubts":[]"#), "{trial}");
     }
+}
+
+#[tokio::test]
+async fn an_upstream_that_would_escape_a_rule_through_its_port_is_a_hazard() {
+    let fixture = Fixture::start().await;
+    fixture.api.add_rule(&format!("deny {HOST}/**")).await;
+    let create = async |name: &str, port: u16| {
+        let url = format!("{}/api/v1/registries/1/upstreams", fixture.api.gateway.base());
+        let headers = [("private-token", "rst_admin"), ("content-type", "application/json")];
+        let fields = json!({ "name": name, "url": format!("https://{HOST}:{port}") }).to_string();
+        Reply::of(fixture.api.gateway.send_body(Method::POST, &url, &headers, fields).await.unwrap()).await
+    };
+
+    let refused = create("corp", 5000).await;
+    assert_eq!((refused.status, &refused.body["hazards"][0]["kind"]), (409, &json!("access_widened")));
+
+    // Both pieces of the advice work.
+    fixture.api.add_rule(&format!("deny {HOST}:5000/**")).await;
+    assert_eq!(create("corp", 5000).await.status, 201);
+    assert_eq!(create(HOST, 5001).await.status, 201);
 }
 
 #[tokio::test]

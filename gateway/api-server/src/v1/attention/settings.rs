@@ -13,7 +13,7 @@ use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::{counted, list, sentence, size};
 
 use super::item::{Scope, item, subject};
-use crate::rules::lint::may_create_upstream;
+use crate::rules::lint::{leaves_out_port, may_create_upstream};
 use crate::services::Services;
 
 /// A store without a limit is worth a mention only once it costs money.
@@ -168,11 +168,12 @@ fn unmatched_rules(scope: &Scope<'_>, group: &Group) -> Vec<AttentionItem> {
     // The first pull from a public host gives it an upstream, unless the name already means one with a port.
     let bound = || scope.registries.iter().filter(|view| [view.registry.group, GroupId::COMPANY].contains(&group.id));
     let may_get_upstream = |rule: &Rule| bound().any(|view| may_create_upstream(view, rule.image.as_str()));
-    rules.retain(|rule| host_with_port(rule, &own_hosts).is_some() || !may_get_upstream(rule));
+    let host_with_port = |rule: &Rule| own_hosts.iter().find(|host| leaves_out_port(rule, host));
+    rules.retain(|rule| host_with_port(rule).is_some() || !may_get_upstream(rule));
 
     let describe = |rule: &Rule| {
         let place = scope.in_group(group.id);
-        if let Some(host) = host_with_port(rule, &own_hosts) {
+        if let Some(host) = host_with_port(rule) {
             let summary = format!("The rule `{rule}`{place} does not apply to {host}, because it leaves out the port.");
             return note(summary, "If the rule is meant for that upstream, create it again with the port.");
         }
@@ -181,12 +182,6 @@ fn unmatched_rules(scope: &Scope<'_>, group: &Group) -> Vec<AttentionItem> {
         note(summary, "Link an upstream for that host, or correct the rule or the upstream's `stands_for`.")
     };
     rules.iter().map(describe).collect()
-}
-
-/// The one of `hosts` that differs from the rule's host only by its port, and perhaps by a path.
-fn host_with_port<'a>(rule: &Rule, hosts: &'a BTreeSet<String>) -> Option<&'a String> {
-    let (name, _) = rule.image.as_str().split_once('/')?;
-    hosts.iter().find(|host| host.strip_prefix(name).is_some_and(|rest| rest.starts_with(':')))
 }
 
 fn unlimited_store(limit: Option<u64>, used: u64) -> Option<AttentionItem> {
