@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use roadstead_base::limits::concurrency::{ConcurrencyLimits, Slot};
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, EntryRef};
 use roadstead_proto::cache::lease::{
     AcquireRequest, Acquired, Completion, GatewayId, Holder, KEEP_ALIVE_EVERY, LeaseKey, SESSION_TTL, SessionId,
@@ -48,6 +49,9 @@ pub struct Session {
     current: Mutex<Option<SessionId>>,
     /// The requests for leases that failed or were cancelled, and that the metadata store may have granted anyway.
     unanswered: parking_lot::Mutex<BTreeMap<LeaseKey, AcquireRequest>>,
+    /// Lets only one task of this gateway request or hold each lease. The metadata store takes a session's second
+    /// request for a retry, and replaces the lease that it has granted for the first.
+    turns: ConcurrencyLimits<LeaseKey>,
 }
 
 /// A request for a lease that has been sent. Dropping this adds `request` to the session's unanswered requests.
@@ -72,11 +76,14 @@ pub struct HeldLease {
     id: SessionId,
     key: Option<LeaseKey>,
     pub token: FencingToken,
+    _turn: Slot,
 }
 
 /// The result of an attempt to acquire a lease.
 pub enum LeaseResponse {
     Held(HeldLease),
+    /// Another task of this gateway holds or requests the lease, and has not finished within `TURN_WAIT`.
+    HeldHere,
     /// Another gateway holds the lease.
     HeldElsewhere(Holder),
     /// No download is needed, because the content is already in the object store.
@@ -96,6 +103,7 @@ impl Session {
             ended: watch::Sender::new(SessionId(0)),
             current: Mutex::new(None),
             unanswered: parking_lot::Mutex::default(),
+            turns: ConcurrencyLimits::new(usize::MAX, 1),
         }
     }
 
@@ -178,6 +186,10 @@ impl Session {
         upstream_epoch: Epoch,
         unreadable: Option<FencingToken>,
     ) -> Result<LeaseResponse, MetaError> {
+        let Ok(turn) = tokio::time::timeout(TURN_WAIT, self.turns.take(&key)).await else {
+            return Ok(LeaseResponse::HeldHere);
+        };
+
         let mut reopened = false;
         loop {
             let session = self.current().await.inspect_err(|error| self.record_answer(Err(error)))?;
@@ -196,6 +208,7 @@ impl Session {
                         id: session,
                         key: Some(key),
                         token,
+                        _turn: turn,
                     }));
                 }
                 Ok(Acquired::Held(holder)) => return Ok(LeaseResponse::HeldElsewhere(holder)),
@@ -392,6 +405,9 @@ impl Session {
     }
 }
 
+/// How long a request for a lease waits for another task of this gateway that has the lease. That task is usually about
+/// to record its result. The wait is short, because a slow object store must not delay pulls.
+const TURN_WAIT: Duration = Duration::from_millis(500);
 /// If waiting for the end of another gateway's download lease fails, this gateway pauses this long before it requests
 /// the lease again.
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! Tests that leases are released.
+//! Tests that leases are exclusive, and are released.
 
 use roadstead_proto::cache::entry::{ContentKind, ObjectKey};
 use roadstead_proto::cache::lease::FetchedContent;
@@ -120,6 +120,19 @@ fn completion(key: LeaseKey, token: FencingToken) -> Completion {
         is_prefetched: false,
     };
     Completion { key, token, began: Revision(token.0), entry: entry(), fetched: Some(fetched), tag: None }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_does_not_replace_its_own_lease() {
+    let cluster = Cluster::new().await;
+    let one = cluster.gateway("one");
+    let held = cluster.acquire_held(&one).await;
+
+    assert!(matches!(cluster.acquire(&one).await, LeaseResponse::HeldHere));
+
+    let (second, completed) = tokio::join!(cluster.acquire(&one), held.complete(completion));
+    assert!(matches!(completed, Ok(CompletionResult::Live(Some(_)))));
+    assert!(matches!(second, LeaseResponse::Stored(_)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -205,6 +205,16 @@ impl Manifests {
             return None;
         }
 
+        // Concurrent pulls share one copy: the first makes it, and the others find it in memory.
+        let entry = permit.entry(view.upstream.id, Reference::Digest(*digest));
+        let turn = self.regions.manifest_turns.take(&entry);
+        let _turn = tokio::time::timeout(limits::UPSTREAM_STALE_DEADLINE, turn).await.ok()?;
+        if let Some(content) = metadata.cached(view, repository, digest)
+            && let Some(manifest) = self.in_memory(digest, &content)
+        {
+            return Some(manifest);
+        }
+
         let generation = metadata.generation();
         let views = std::slice::from_ref(view);
         let looked_up = metadata.look_up_among(views, repository, digest, Consistency::Local).await.ok()?;
@@ -227,7 +237,6 @@ impl Manifests {
 
         // `Revision(0)` and `FencingToken(0)` are placeholders. `store_copy` replaces both with values from the lease
         // that it acquires.
-        let entry = permit.entry(view.upstream.id, Reference::Digest(*digest));
         let target = RecordTarget { entry, upstream_epoch: view.upstream.epoch, began: Revision(0) };
         let content = FetchedContent {
             media_type: access.media_type,
@@ -285,6 +294,7 @@ impl Manifests {
                         break;
                     }
                 }
+                Ok(LeaseResponse::HeldHere) => break,
                 Ok(LeaseResponse::HeldElsewhere(_)) if deadline.remaining().is_zero() => {
                     return Err(FetchError::Elsewhere);
                 }
@@ -328,7 +338,7 @@ pub struct ManifestRequest<'a> {
     view: &'a Arc<UpstreamView>,
     entry: EntryRef,
     deadline: &'a Deadline,
-    /// The cluster-wide lease for this request. `None` if the metadata is unavailable, or if another gateway has held
+    /// The cluster-wide lease for this request. `None` if the metadata is unavailable, or if another request has held
     /// the lease for too long. The upstream's answer is then written to the metadata later.
     lease: Option<HeldLease>,
     /// Set if another gateway stored the requested manifest while this one waited. The upstream is then not asked.

@@ -32,8 +32,8 @@ pub(crate) struct DigestResolver {
     /// How long one upstream may take to answer.
     timeout: Duration,
     running: SingleFlight<LookupKey, ResolveResult>,
-    /// Lookups with different upstream lists can want the same manifest, as a pull and a background download do. A lease
-    /// keeps out only other gateways.
+    /// Lookups with different upstream lists can want the same manifest, as a pull and a background download do. They
+    /// take turns, so that the second finds it in memory.
     turns: ConcurrencyLimits<EntryRef>,
 }
 

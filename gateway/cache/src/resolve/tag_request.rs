@@ -85,7 +85,7 @@ pub(super) struct TagRequests {
     pub(super) manifests: Arc<Manifests>,
     pub(super) revalidator: Revalidator,
     running: SingleFlight<FlightKey, TagResult>,
-    /// A lease keeps out only other gateways.
+    /// Lets this gateway's requests for a tag take turns, with or without a lease.
     turns: ConcurrencyLimits<EntryRef>,
 }
 

@@ -29,6 +29,8 @@ enum RegionState {
     /// The objects have been deleted.
     Missing,
     Hanging,
+    /// Each response takes half a second.
+    Distant,
     /// Each body has a megabyte a second, in small pieces.
     Slow,
     /// Bodies are interrupted after this many items.
@@ -67,6 +69,10 @@ impl BlobStore for RemoteRegion {
             RegionState::Available => self.store.get(key, size, range).await,
             RegionState::Missing => Err(StorageError::NotFound { key: *key }),
             RegionState::Hanging => std::future::pending().await,
+            RegionState::Distant => {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                self.store.get(key, size, range).await
+            }
             RegionState::Slow => {
                 let pieces = |item: Result<Bytes, _>| {
                     futures::stream::iter(
@@ -202,6 +208,26 @@ async fn a_region_copies_content_from_the_other_without_upstream_requests() {
     }
     assert_eq!((alone.requests(), gateway.upstream().counters().total()), (0, requests));
     assert!(remote.requests() >= 3);
+}
+
+#[tokio::test]
+async fn concurrent_pulls_share_one_copy_of_a_manifest() {
+    pause_time();
+    let gateway = GatewayFixture::start().await;
+    let image = image(7);
+    pulled(&gateway, "a", &image).await;
+    let (west, remote) = start_west(&gateway).await;
+    remote.set_state(RegionState::Distant);
+
+    let urls = ["x", "x", "x", image.digest()].map(|reference| west.url(&manifest("a", reference)));
+    for answer in futures::future::join_all(urls.iter().map(|url| gateway.get_url(url))).await {
+        assert_eq!(answer.digest(), image.digest());
+    }
+    wait_until_recorded_in(&gateway, "west", image.digest()).await;
+    west.stop().await;
+
+    let objects = std::fs::read_dir(gateway.folder.path().join("west/sha256")).unwrap();
+    assert_eq!((remote.requests(), objects.count()), (1, 1));
 }
 
 #[tokio::test]

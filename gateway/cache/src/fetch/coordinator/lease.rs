@@ -46,6 +46,16 @@ fn end(download: &Download, result: DownloadState) -> CoordinatorState {
     CoordinatorState::Ended
 }
 
+/// The next state if this gateway holds the lease for an earlier download, which the clients could not join. Only that
+/// download stores the blob.
+fn beside_own_download(download: &Download) -> CoordinatorState {
+    if download.priority.is_prefetch() {
+        return end(download, DownloadState::Failed(FetchError::Abandoned));
+    }
+
+    CoordinatorState::Lead(Coordination::Uncoordinated)
+}
+
 impl LeaseAcquirer {
     /// Requests the lease (the exclusive right to download the blob) until the response decides the download's next
     /// state. `has_bytes` is set if a part of the blob has already arrived.
@@ -63,6 +73,7 @@ impl LeaseAcquirer {
                 self.session.acquire(key, target.entry(), target.view.upstream.epoch, download.replaces()).await;
             let next = match response {
                 Ok(LeaseResponse::Held(lease)) => Some(self.with_lease(download, lease, has_bytes).await),
+                Ok(LeaseResponse::HeldHere) => Some(beside_own_download(download)),
                 Ok(LeaseResponse::HeldElsewhere(holder)) => self.behind_holder(download, holder, lost, until).await,
                 Ok(LeaseResponse::Stored(stored)) => self.with_stored(download, *stored),
                 // The lease is refused because the upstream was changed or removed. The blob is still downloaded for

@@ -24,9 +24,10 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::metrics::KeyValue;
-use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
+use roadstead_proto::cache::entry::{BlobLocation, EntryRef, ObjectKey};
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::limits;
 use roadstead_storage::blob::{BlobStore, BlobStream};
@@ -46,6 +47,8 @@ pub struct Regions {
     /// Objects in other regions that were found missing or damaged. They are not tried again. If a region repairs such
     /// an object, the new copy has a different key.
     unreadable: Cache<ObjectKey, ()>,
+    /// Lets one request at a time copy each manifest.
+    pub(super) manifest_turns: ConcurrencyLimits<EntryRef>,
     metrics: CacheMetrics,
 }
 
@@ -143,7 +146,7 @@ impl Regions {
             (region, Arc::new(other))
         });
         let unreadable = Cache::new(limits::TOKENS_IN_MEMORY);
-        Self { others: others.collect(), unreadable, metrics }
+        Self { others: others.collect(), unreadable, manifest_turns: ConcurrencyLimits::new(usize::MAX, 1), metrics }
     }
 
     pub fn is_empty(&self) -> bool {

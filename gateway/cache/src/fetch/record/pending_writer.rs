@@ -39,7 +39,7 @@ enum RecordAttempt {
     Done,
     /// The write is given up, because the metadata will never accept it.
     Discarded,
-    /// The metadata is unavailable, or another gateway holds the lease. A later attempt may succeed.
+    /// The metadata is unavailable, or the lease is taken. A later attempt may succeed.
     Pending,
 }
 
@@ -144,7 +144,7 @@ impl PendingWriter {
                 self.retire(object).await;
                 RecordAttempt::Discarded
             }
-            Ok(LeaseResponse::HeldElsewhere(_)) | Err(_) => RecordAttempt::Pending,
+            Ok(LeaseResponse::HeldHere | LeaseResponse::HeldElsewhere(_)) | Err(_) => RecordAttempt::Pending,
         }
     }
 
