@@ -273,7 +273,7 @@ mod tests {
             (&["cluster"], "Most commands connect to one node"),
             (&["cluster", "tls"], "identifies a role rather than a host"),
             (&["registry"], "ROADSTEAD_TOKEN"),
-            (&["upstream", "filter"], "the most specific one wins"),
+            (&["upstream", "filter"], "If several filters match"),
             (&["upstream", "add"], "--password-stdin"),
             (&["apply"], "Prints a line for each difference"),
             (&["doctor"], "For each installed client"),
