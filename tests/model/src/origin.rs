@@ -15,6 +15,7 @@
 
 use std::fmt;
 
+use crate::cluster::GATEWAYS;
 use crate::history::{Fault, Meaning, Statement, Target};
 use crate::plan::Name;
 use crate::settings::{REPOSITORIES, Repository, Seconds};
@@ -95,6 +96,8 @@ pub(crate) struct Visit {
 /// What is known about a visit.
 pub(crate) struct Evidence<'a> {
     pub visit: &'a Visit,
+    /// The gateway whose circuit breakers count.
+    pub gateway: usize,
     /// The visits before it, the oldest first.
     pub earlier: &'a [Visit],
     /// All responses of the origin.
@@ -173,7 +176,10 @@ fn hides_single_failure(evidence: &Evidence<'_>) -> bool {
     }
 
     let met: Vec<Fault> = faults(evidence.between(visit.began, visit.ended)).collect();
-    let is_paused = evidence.is_failing() || evidence.is_limited() || evidence.are_blobs_failing();
+    // The requests that follow the tag go to any gateway.
+    let is_paused = (0..GATEWAYS)
+        .map(|gateway| Evidence { gateway, ..*evidence })
+        .any(|evidence| evidence.is_failing() || evidence.is_limited() || evidence.are_blobs_failing());
     met.len() >= 2 || met.contains(&Fault::Timeout) || is_paused
 }
 
@@ -202,13 +208,13 @@ impl Evidence<'_> {
         &self.statements[first..self.statements.partition_point(|said| said.at <= to)]
     }
 
-    /// The visits to the same gateway, including this one.
+    /// The visits to the gateway so far, which may include this one.
     fn own_visits(&self) -> impl Iterator<Item = &Visit> {
-        self.earlier.iter().chain([self.visit]).filter(|other| other.gateway == self.visit.gateway)
+        self.earlier.iter().chain([self.visit]).filter(|other| other.gateway == self.gateway)
     }
 
     fn other_visits(&self) -> impl Iterator<Item = &Visit> {
-        self.earlier.iter().filter(|other| other.gateway != self.visit.gateway)
+        self.earlier.iter().filter(|other| other.gateway != self.gateway)
     }
 
     /// When the gateway last had a tag of the repository confirmed. No earlier failure counts.
@@ -455,7 +461,7 @@ mod tests {
         fn excuses_unconfirmed_image(self) -> bool {
             let Self { visits, statements, .. } = self.visit(0, (APP, 2), "hit; ttl=-9", |story| story);
             let (visit, earlier) = visits.split_last().unwrap();
-            is_confirmed_or_excused(&Evidence { visit, earlier, statements: &statements, tolerance: 0.0 })
+            is_confirmed_or_excused(&Evidence { visit, gateway: 0, earlier, statements: &statements, tolerance: 0.0 })
         }
     }
 

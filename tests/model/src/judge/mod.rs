@@ -50,6 +50,7 @@ pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
         let broken = history.visits.iter().enumerate().find(|&(at, visit)| {
             !check(&origin::Evidence {
                 visit,
+                gateway: visit.gateway,
                 earlier: &history.visits[..at],
                 statements: &history.statements,
                 tolerance,
