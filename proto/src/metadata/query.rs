@@ -50,8 +50,8 @@ pub const DRY_RUN_IDS: u64 = 1_000_000_000_000;
 /// The answer to a [`DryRunQuery`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DryRun {
-    /// The groups, registries, prefixes, upstreams and links after the commands. The other lists are empty. Its
-    /// revision is that at which the real configuration last changed.
+    /// The configuration after the commands, without former secrets. Its revision is that at which the real
+    /// configuration last changed.
     pub configuration: Configuration,
     /// The outcome of the last command.
     pub outcome: Result<Outcome, Refusal>,
@@ -70,7 +70,7 @@ pub enum Consistency {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigurationQuery;
 
-/// Applies commands to a copy of the groups, registries and upstreams. Changes nothing.
+/// Applies commands to a copy of the configuration. Changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DryRunQuery(pub Vec<Proposal>);
 
