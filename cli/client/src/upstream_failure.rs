@@ -22,7 +22,7 @@ fn describe(name: &str, failure: &UpstreamFailure) -> String {
     };
     format!(
         "The upstream `{name}` is failing: {}.\n\
-         Gateway {} saw the failure at {}. This warning disappears after the next successful pull.\n{remedy}\n",
+         Gateway {} saw the failure at {}. This warning disappears when a request to it succeeds.\n{remedy}\n",
         cell(cause),
         cell(gateway),
         time(at)

@@ -117,7 +117,7 @@ fn pulls(day: &TrafficPeriod) -> String {
     let hits = if day.pulls > 0 { format!(", {} from the cache", percent(day.hits, day.pulls)) } else { String::new() };
     let mut text = format!(
         "{}{hits}; {} served, {} downloaded from upstreams",
-        counted(day.pulls, "pull"),
+        counted(day.pulls, "successful pull"),
         size(day.served_bytes),
         size(day.downloaded_bytes)
     );

@@ -11,7 +11,7 @@ async fn a_pull_shows_in_the_status_and_in_lists_that_fit_the_terminal() {
     console.does(&["registry", "create", "empty", "--description", &"a long text ".repeat(30)]);
     console.env.pull(&console.roadstead, TAG).await;
     console.env.until_recorded(&console.roadstead).await;
-    console.until(|| console.does(&["status"]).contains("1 pull, 0 % from the cache")).await;
+    console.until(|| console.does(&["status"]).contains("1 successful pull, 0 % from the cache")).await;
     assert!(console.does(&["status"]).contains(&console.roadstead.prefix));
     assert_eq!(console.json(&["image", "list", "demo"])[0]["image"], REPOSITORY);
     assert!(!console.does(&["cache", "list", "--search", "demo"]).contains("blob"));

@@ -289,8 +289,8 @@ impl<'a> Effects<'a> {
             add(
                 HazardKind::PullsRefused,
                 format!(
-                    "It would refuse {refused} in use at once, such as {example}.{refused_in} Add `from DATE` to only warn \
-                         until that date."
+                    "It would refuse {refused} in use at once, such as {example}.{refused_in} With a start date \
+                     (`from DATE`), the rule only warns until then."
                 ),
             );
         }
