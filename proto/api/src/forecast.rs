@@ -16,8 +16,11 @@ use crate::{
 /// The images whose blobs are all in the cache. Attestation manifests, which have the platform `unknown/unknown`, are
 /// left out.
 pub fn complete_images(explained: &Explanation) -> impl Iterator<Item = &StoredImage> {
-    let images = explained.stored_images.iter().filter(|image| image.stored_blobs == image.blobs);
-    images.filter(|image| image.platform.as_deref() != Some("unknown/unknown"))
+    explained.stored_images.iter().filter(|image| is_complete(image))
+}
+
+fn is_complete(image: &StoredImage) -> bool {
+    image.stored_blobs == image.blobs && image.platform.as_deref() != Some("unknown/unknown")
 }
 
 /// Returns two texts about the images that are completely cached: their total size, and their platforms. `None` if no
@@ -61,11 +64,13 @@ fn needs_download(explained: &Explanation) -> bool {
     let may_have_copy = |upstream: &ExplainedUpstream| {
         upstream.eligibility == Eligibility::Allowed && (upstream.cached || upstream.hidden)
     };
-    is_partly_cached(explained) || (explained.answered_by.is_none() && !explained.upstreams.iter().any(may_have_copy))
+    is_partly_cached(&explained.stored_images)
+        || (explained.answered_by.is_none() && !explained.upstreams.iter().any(may_have_copy))
 }
 
-fn is_partly_cached(explained: &Explanation) -> bool {
-    !explained.stored_images.is_empty() && complete_images(explained).next().is_none()
+/// Whether manifests are cached, but none of them with all its blobs.
+pub fn is_partly_cached(images: &[StoredImage]) -> bool {
+    !images.is_empty() && !images.iter().any(is_complete)
 }
 
 /// Says why pulls fail although the rules allow a known digest. `None` unless it is missing from the cache, and cannot be
@@ -76,7 +81,7 @@ pub fn download_failure(explained: &Explanation) -> Option<String> {
 
     let source = find_upstream(explained, explained.asked_first.or(explained.answered_by));
     if let Some(ExplainedUpstream { name, failure: Some(failure), .. }) = source {
-        let cached = if is_partly_cached(explained) { "only partly" } else { "not" };
+        let cached = if is_partly_cached(&explained.stored_images) { "only partly" } else { "not" };
         return Some(format!("{short} is {cached} cached, and “{name}” is failing. {}", sentence(&failure.cause)));
     }
 
@@ -202,13 +207,17 @@ pub fn delay_sentence(explained: &Explanation, time: &dyn Fn(&Time) -> String) -
 
 /// Like [`headline`], but only about the cache and the upstreams. It leaves out the rules of the group.
 pub fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
+    if let Some(failure) = download_failure(explained) {
+        return ("cannot be pulled.".to_owned(), failure);
+    }
+
     let Some(source) = find_upstream(explained, explained.answered_by) else { return without_copy(explained, time) };
     let from = match size(explained) {
         Some(size) => format!("{size}, from “{}”.", source.name),
         None => format!("It was downloaded from “{}”.", source.name),
     };
 
-    let is_partial = is_partly_cached(explained);
+    let is_partial = is_partly_cached(&explained.stored_images);
     let grace = match &explained.served_until {
         Some(until) => format!(" Pulls get the cached copy until {}, and fail after that.", time(until)),
         None => " Pulls get the cached copy for up to a day.".to_owned(),

@@ -27,6 +27,7 @@ mod image_names;
 mod login;
 mod machines;
 mod one_group;
+mod outages;
 mod private_images;
 mod resources;
 mod round_trip;

@@ -245,7 +245,7 @@ async fn an_image_that_nobody_has_pulled_is_not_listed_as_serving() {
     let admin = Browser::admin(&env, &roadstead).await;
     admin.send(PAGE, &[]).await;
 
-    let is_listed = async || admin.open("/ui/images").await.html.contains(">Cached</span>");
+    let is_listed = async || admin.open("/ui/images").await.html.contains(">No recent pulls</span>");
     eventually("the list shows the download", is_listed).await;
 }
 

@@ -127,7 +127,7 @@ async fn a_tag_that_is_pinned_to_an_unavailable_digest_is_not_shown_as_served() 
     assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 403);
     until_it_shows(&admin, PAGE, "the last pull did not find it at any upstream").await;
     assert_eq!(admin.open(PAGE).await.headline(), format!("{}:1 Pulls fail", env.full_name(REPOSITORY)));
-    until_it_shows(&admin, "/ui/images", "1 tag pinned, pulls fail").await;
+    until_it_shows(&admin, "/ui/images", "1 tag unavailable, pulls fail").await;
     until_it_shows(&admin, "/ui/policy/withheld", "Pulls fail. The newest digest is").await;
 
     let uncached = Image::builder(8).layers(&[100]).build();
@@ -136,7 +136,7 @@ async fn a_tag_that_is_pinned_to_an_unavailable_digest_is_not_shown_as_served() 
     env.upstream.set_faults([Fault::status(503, "UNAVAILABLE")]);
     assert!(env.get(&roadstead, "manifests/1").await.status().is_server_error());
     until_it_shows(&admin, PAGE, "is not cached, and “local” is failing").await;
-    until_it_shows(&admin, "/ui/images", "1 tag pinned, pulls fail").await;
+    until_it_shows(&admin, "/ui/images", "1 tag unavailable, pulls fail").await;
 
     pin(&env, &admin, env.image.digest()).await;
     until_it_shows(&admin, "/ui/images", "1 tag pinned<").await;

@@ -72,6 +72,10 @@ pub fn cached() -> Step {
     Step::new(StepKind::Cache, "It is in the cache, so no upstream request is needed.")
 }
 
+pub fn partly_cached() -> Step {
+    Step::new(StepKind::CacheMiss, "Its manifest is in the cache, but layers must be downloaded.")
+}
+
 pub fn unconfirmed() -> Step {
     Step::new(StepKind::Cache, "A copy is in the cache, but must be revalidated with the upstream.")
 }

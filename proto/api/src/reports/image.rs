@@ -110,10 +110,10 @@ pub struct Image {
     /// in responses about a single image.
     #[serde(default)]
     pub deleted_tags: Option<DeletedTags>,
-    /// The number of tags in use whose pulls fail, because their pinned digest is neither cached nor available. It is 0 in
-    /// responses about a single image.
+    /// The number of tags in use whose pulls fail, because the digest that a pin, a recall or another rule selects is
+    /// neither cached nor available. It is 0 in responses about a single image.
     #[serde(default)]
-    pub failing_pins: u64,
+    pub unavailable_tags: u64,
     /// When the image was last pulled. If no pull is recorded, when it was downloaded.
     pub last_used_at: Time,
     /// When the last pull of the image failed, if that was in the past 24 hours. Null if the image was used since, or

@@ -1,7 +1,7 @@
 //! `roadstead image list`: lists the cached images with their sizes and numbers of pulls.
 
 use roadstead_api::client::PER_PAGE_MAX;
-use roadstead_api::{GroupName, Image, ImageKind, ImageOrder, ImageQuery, UsageGrouping, UsageQuery, v1};
+use roadstead_api::{GroupName, Image, ImageKind, ImageOrder, ImageQuery, TagState, UsageGrouping, UsageQuery, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_proto::text::count;
@@ -42,9 +42,12 @@ const COLUMNS: [NamedColumn<Image>; 6] = [
     ("USED", |image, _| age(&image.last_used_at)),
     ("NOTES", |image, _| {
         let has_lost_tags = image.deleted_tags.as_ref().is_some_and(|tags| tags.served_until.is_none());
+        let state = image.state.filter(|state| *state != TagState::Serving && !image.denied);
+        let state = state.map(|state| format!("tag {}", state.label().to_lowercase()));
         let notes = [
             image.failed_at.is_some().then_some("failing"),
-            (image.failing_pins > 0).then_some("pin unavailable"),
+            state.as_deref(),
+            (image.unavailable_tags > 0).then_some("tag unavailable"),
             has_lost_tags.then_some("tag deleted"),
             image.denied.then_some("denied"),
             image.hardened.then_some("hardened"),

@@ -1,6 +1,7 @@
 //! `roadstead image history`, `pin` and `unpin`: show the digests that a tag has pointed to, and pin it to one of them.
 
 use anyhow::{bail, ensure};
+use roadstead_api::forecast::download_failure;
 use roadstead_api::{Explanation, Freshness, GroupName, Rule, RuleChange, TagDigest, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
@@ -302,12 +303,13 @@ pub(super) fn output(found: &FoundTag, done: &str) -> CommandOutput {
 
 /// Renders a table of the digests that the tag has pointed to. The currently served digest is marked.
 fn history_table(explained: &Explanation) -> String {
+    let outcome = if download_failure(explained).is_some() { "not available" } else { "served" };
     let line = |(position, seen): (usize, &TagDigest)| {
         let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();
         let cooldown = seen.cooldown_until.as_ref().map(|until| format!("in cooldown until {}", exact_time(until)));
         let states = [
             (position == 0).then(|| "current".to_owned()),
-            is_served.then(|| "served".to_owned()),
+            is_served.then(|| outcome.to_owned()),
             seen.awaits_acceptance.then(|| "waiting for acceptance".to_owned()),
             seen.awaits_confirmation.then(|| "arrived during a hold, not confirmed since".to_owned()),
             cooldown,

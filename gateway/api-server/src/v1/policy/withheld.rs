@@ -8,7 +8,7 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::tag_statuses::{Recency, TagRow, TagStatuses};
-use crate::v1::reports::failing_pins;
+use crate::v1::reports::unavailable_tags;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::LIST_WITHHELD_TAGS, list)]
@@ -36,12 +36,12 @@ async fn list(
     let mut tags = Vec::from_iter(rows.iter().map(withheld_tag));
     let examination = async {
         for (row, tag) in rows.iter().zip(&mut tags) {
-            if failing_pins::fails(&diagnosis, row).await {
+            if unavailable_tags::fails(&diagnosis, row).await {
                 tag.served = None;
             }
         }
     };
-    tokio::time::timeout(failing_pins::TIMEOUT, examination).await.ok();
+    tokio::time::timeout(unavailable_tags::TIMEOUT, examination).await.ok();
 
     let body = WithheldTags {
         tags,

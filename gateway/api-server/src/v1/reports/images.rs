@@ -27,8 +27,8 @@ use roadstead_proto::time::Timestamp;
 
 use super::adoption::read_weeks;
 use super::deleted_tags::Place;
-use super::failing_pins;
 use super::storage::for_each_object;
+use super::unavailable_tags;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::weeks::{PullFilter, TeamCache};
 use crate::call::{AllServicesCall, Call, DiagnosisCall, FromCall as _, ReportCall};
@@ -115,7 +115,9 @@ async fn list(call: AllServicesCall, query: ImageQuery) -> Result<Reply<Images>,
         for image in &mut images {
             image.deleted_tags = deleted_tags(&call, &listing, image).await?;
         }
-        tokio::time::timeout(failing_pins::TIMEOUT, states.add_failing_pins(&diagnosis, &mut images)).await.ok();
+        tokio::time::timeout(unavailable_tags::TIMEOUT, states.add_unavailable_tags(&diagnosis, &mut images))
+            .await
+            .ok();
     }
 
     let similar = if matching.all == 0 { search.and_then(|text| listing.similar(&text)) } else { None };
@@ -180,10 +182,10 @@ impl ImageStates {
         }
     }
 
-    async fn add_failing_pins(&self, call: &DiagnosisCall, images: &mut [Image]) {
+    async fn add_unavailable_tags(&self, call: &DiagnosisCall, images: &mut [Image]) {
         for image in images.iter_mut().filter(|image| image.tags_in_state > 0) {
             let Some(statuses) = self.0.get(&UpstreamId(image.upstream_id)) else { continue };
-            image.failing_pins = failing_pins::count(call, statuses, image).await;
+            image.unavailable_tags = unavailable_tags::count(call, statuses, image).await;
         }
     }
 
@@ -275,7 +277,7 @@ pub(super) fn shown(
         tags_in_state: 0,
         refuses_pulls: false,
         deleted_tags: None,
-        failing_pins: 0,
+        unavailable_tags: 0,
         last_used_at: image.last_used().into(),
         failed_at: failed_at(call, image).map(Into::into),
         denied: is_denied_by_registries

@@ -1,5 +1,6 @@
 //! Builds the section "Upstreams" of an image's page, which explains what each upstream would do in a pull.
 
+use roadstead_api::forecast::is_partly_cached;
 pub use roadstead_api::forecast::{complete_images, is_denied, size, size_and_platforms};
 use roadstead_api::{Eligibility, ExplainedUpstream, Explanation, Freshness, Time};
 use roadstead_proto::time::DAY;
@@ -57,6 +58,7 @@ pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
 
     if explained.freshness == Freshness::Fresh {
         let text = match &explained.fresh_until {
+            _ if is_partly_cached(&explained.stored_images) => "Has the manifest, but not all layers.".to_owned(),
             _ if explained.by_rules.recall.is_some() && explained.pin().is_none() => {
                 "Answers pulls. Because of the recall, the upstream is also asked for a corrected image.".to_owned()
             }
@@ -81,7 +83,7 @@ fn reason(explained: &Explanation, upstream: &ExplainedUpstream, clock: &LocalCl
             plain(Sign::No, "Skipped, because it owns only other names, or another upstream owns this one.")
         }
         (Eligibility::NotSource, ..) => plain(Sign::No, "Skipped, because the repository has another source."),
-        (_, _, Some(failure)) if !is_fresh => {
+        (_, _, Some(failure)) if !is_fresh || is_partly_cached(&explained.stored_images) => {
             (Sign::Warn, format!("Requests are failing. {}", sentence(&failure.cause)))
         }
         _ if Some(upstream.id) == explained.answered_by && upstream.not_here => {

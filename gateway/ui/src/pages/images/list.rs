@@ -181,12 +181,12 @@ fn badge(image: &Image) -> Option<Badge> {
     let badge = match image.state {
         _ if image.denied => Badge::new(Sign::Bad, "All tags denied"),
         // Another state comes first only if it makes pulls fail too.
-        _ if image.failing_pins > 0 && !image.refuses_pulls => {
-            Badge::new(Sign::Bad, format!("{} pinned, pulls fail", counted(image.failing_pins, "tag")))
+        _ if image.unavailable_tags > 0 && !image.refuses_pulls => {
+            Badge::new(Sign::Bad, format!("{} unavailable, pulls fail", counted(image.unavailable_tags, "tag")))
         }
         None => Badge::new(Sign::Dot, "Unknown"),
         // The status covers only tags in use. If nobody has pulled the image, a rule may still refuse its first pull.
-        Some(TagState::Serving) if image.pulls == 0 => Badge::new(Sign::Dot, "Cached"),
+        Some(TagState::Serving) if image.pulls == 0 => Badge::new(Sign::Dot, "No recent pulls"),
         Some(TagState::Serving) => return None,
         Some(state) => {
             let tags = counted(image.tags_in_state, "tag");

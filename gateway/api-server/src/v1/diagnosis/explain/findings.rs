@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use roadstead_access::authorization::{Denial, Permit};
+use roadstead_api::forecast::is_partly_cached;
 use roadstead_api::{self as api, DecidingRule, Eligibility, ExplainedUpstream, Explanation, Rule, RuleOutcome, Time};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
@@ -173,7 +174,7 @@ impl Findings<'_> {
     /// The step that says what the cache holds. `None` if that would reveal what another group has cached.
     fn cache_step(&self, freshness: api::Freshness, asked_first: Option<UpstreamId>) -> Option<Step> {
         if freshness == api::Freshness::Fresh && asked_first.is_none() {
-            return Some(steps::cached());
+            return Some(if is_partly_cached(&self.image.images) { steps::partly_cached() } else { steps::cached() });
         }
         if freshness != api::Freshness::Absent {
             return Some(steps::unconfirmed());
