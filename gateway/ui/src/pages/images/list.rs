@@ -186,7 +186,9 @@ fn badge(image: &Image) -> Option<Badge> {
         }
         None => Badge::new(Sign::Dot, "Unknown"),
         // The status covers only tags in use. If nobody has pulled the image, a rule may still refuse its first pull.
-        Some(TagState::Serving) if image.pulls == 0 => Badge::new(Sign::Dot, "No recent pulls"),
+        Some(TagState::Serving) if image.pulls == 0 && image.failed_at.is_none() => {
+            Badge::new(Sign::Dot, "No recent pulls")
+        }
         Some(TagState::Serving) => return None,
         Some(state) => {
             let tags = counted(image.tags_in_state, "tag");
