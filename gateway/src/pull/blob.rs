@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::response::Response;
 use http::header::{CACHE_CONTROL, LOCATION};
 use http::request::Parts;
+use http::uri::Scheme;
 use http::{HeaderValue, Method, StatusCode, Uri};
 use roadstead_access::authorization::{OngoingPermit, Permit};
 use roadstead_base::config::Redirects;
@@ -48,13 +49,15 @@ pub(crate) struct BlobResponder {
 }
 
 impl BlobResponder {
-    /// `ongoing` checks `permit` again if the configuration changes while the client reads the body.
+    /// `ongoing` checks `permit` again if the configuration changes while the client reads the body. `scheme` is the
+    /// one that the client has used.
     pub(super) async fn respond(
         &self,
         permit: &Permit,
         ongoing: &OngoingPermit,
         digest: &Digest,
         request: RequestHead<'_>,
+        scheme: &Scheme,
     ) -> Result<PullResponse, ServeError> {
         let Parts { method, headers, uri, .. } = request.head;
         let content_headers = blob_headers(digest);
@@ -90,13 +93,13 @@ impl BlobResponder {
             selection == Selection::Whole || source.size.is_some_and(|size| selection == Selection::Part(0..size));
         if redirects.is_some()
             && is_whole
-            && let Some(stored) = Box::pin(self.blobs.wait_for_redirect(&source, began)).await
+            && let Some(stored) = Box::pin(self.blobs.wait_for_redirect(&source, began, scheme)).await
         {
             source = stored;
         }
 
         if let Some(rules) = redirects
-            && let Some(redirected) = self.redirected(permit, digest, &source, rules).await
+            && let Some(redirected) = self.redirected(permit, digest, &source, rules, scheme).await
         {
             let redirected_bytes = match &selection {
                 Selection::Part(range) => range.end - range.start,
@@ -216,8 +219,9 @@ impl BlobResponder {
         digest: &Digest,
         source: &BlobSource,
         rules: &Redirects,
+        scheme: &Scheme,
     ) -> Option<PullResponse> {
-        let url = self.blobs.reader.presign(source, rules.expiry).await?;
+        let url = self.blobs.reader.presign(source, rules.expiry, scheme).await?;
         let response = redirected(&head(&blob_headers(digest), source.status, None), &url)?;
         self.record_use(permit, digest, source.upstream);
         Some(PullResponse::new(response, source.status, Some(source.upstream)))

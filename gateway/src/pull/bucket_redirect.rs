@@ -1,7 +1,7 @@
 //! Decides whether a client is redirected to the object store for a blob. Does no I/O.
 //!
 //! Redirects lead only to the gateway's own object store. An upstream's address or token is never given to clients. The
-//! caller checks whether the blob is stored, and whether the store can sign URLs.
+//! caller checks whether the blob is stored, and whether the store can sign a URL that the client would follow.
 
 use std::net::IpAddr;
 

@@ -332,8 +332,9 @@ impl PullHandler {
                 }
                 Operation::Blob(digest) => {
                     let ongoing = self.authorizer.ongoing(candidates, permit, principal, head);
+                    let scheme = self.authorizer.public_url.scheme(head);
                     // The future for a blob is boxed, because it is far larger than that for a manifest.
-                    Box::pin(self.blobs.respond(permit, &ongoing, digest, request)).await
+                    Box::pin(self.blobs.respond(permit, &ongoing, digest, request, &scheme)).await
                 }
                 Operation::Tags(page) => {
                     let mirrored = if pull.with_host.is_none() { pull.namespace.as_ref() } else { None };

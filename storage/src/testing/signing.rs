@@ -17,12 +17,13 @@ use crate::local_files::temp_file::TempFile;
 #[derive(Debug)]
 pub struct SigningStore {
     inner: Arc<dyn BlobStore>,
+    bucket_url: &'static str,
 }
 
 impl SigningStore {
-    /// Wraps `inner`.
-    pub fn new(inner: Arc<dyn BlobStore>) -> Arc<Self> {
-        Arc::new(Self { inner })
+    /// Wraps `inner`. The signed URLs start with `bucket_url`.
+    pub fn new(inner: Arc<dyn BlobStore>, bucket_url: &'static str) -> Arc<Self> {
+        Arc::new(Self { inner, bucket_url })
     }
 }
 
@@ -76,7 +77,7 @@ impl BlobStore for SigningStore {
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
         let hex = key.digest.hex();
         let seconds = ttl.as_secs();
-        Ok(Some(SignedUrl::new(format!("https://bucket.example/{hex}?expires={seconds}&signature=0"))))
+        Ok(Some(SignedUrl::new(format!("{}/{hex}?expires={seconds}&signature=0", self.bucket_url))))
     }
 
     async fn probe(&self) -> Result<(), StorageError> {

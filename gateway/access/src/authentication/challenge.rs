@@ -3,6 +3,7 @@
 
 use http::header::HOST;
 use http::request::Parts;
+use http::uri::Scheme;
 use roadstead_base::headers::client_address::{forwarded_host, scheme};
 use roadstead_base::oci::pull_path::RepositoryAddress;
 use roadstead_proto::configuration::identity_provider::WebUrl;
@@ -25,6 +26,11 @@ impl PublicUrl {
 
     pub fn is_configured(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// HTTPS if the client of this request may have used it, even if TLS has ended at a load balancer.
+    pub fn scheme(&self, head: &Parts) -> Scheme {
+        if scheme(head) == "https" || self.of(head).starts_with("https:") { Scheme::HTTPS } else { Scheme::HTTP }
     }
 
     /// The gateway's URL as the client of this request sees it, without a trailing slash.
@@ -112,6 +118,16 @@ mod tests {
         assert_eq!(of(None, "[::1]:8080"), "http://[::1]:8080");
         assert_eq!(of(Some("https://images.example/"), "10.0.0.1"), "https://images.example");
         assert_eq!(of(None, "a\",realm=\"http://evil"), "http://localhost");
+    }
+
+    #[test]
+    fn a_request_over_tls_is_https_whatever_the_configured_url_says() {
+        let request = http::Request::get("/v2/").extension(roadstead_base::headers::client_address::OverTls);
+        let head = request.body(()).unwrap().into_parts().0;
+
+        for url in [None, "http://images.example".parse().ok()] {
+            assert_eq!(PublicUrl::new(url).scheme(&head), Scheme::HTTPS);
+        }
     }
 
     #[test]

@@ -127,6 +127,17 @@ async fn nobody_waits_for_a_redirect_that_cannot_happen() {
 }
 
 #[tokio::test]
+async fn clients_on_https_do_not_wait_for_a_bucket_on_http() {
+    let mut gateway = GatewayFixture::start().await;
+    gateway.public_url = Some("https://images.example");
+    gateway.bucket_url = "http://bucket.example";
+
+    let layer = ColdLayer::new(gateway, "127.0.0.0/8", ENDLESS).await;
+
+    streamed(&layer.url(), 3).await;
+}
+
+#[tokio::test]
 async fn a_client_is_streamed_to_when_its_wait_ends() {
     let layer = ColdLayer::new(GatewayFixture::start().await, "127.0.0.0/8", Duration::from_millis(50)).await;
 

@@ -89,6 +89,26 @@ async fn the_client_address_behind_a_trusted_proxy_decides() {
 }
 
 #[tokio::test]
+async fn no_redirect_leads_from_https_to_http() {
+    let (gateway, image) = stored("127.0.0.0/8").await;
+    let mut gateway = gateway.behind(&["127.0.0.0/8"]).await;
+    let layer = blob("a", image.layers()[0].digest());
+
+    for (public_url, scheme_at_proxy, bucket_url, expected) in [
+        (None, "http", "http://bucket.example", StatusCode::TEMPORARY_REDIRECT),
+        (None, "https", "http://bucket.example", StatusCode::OK),
+        (None, "https", "https://bucket.example", StatusCode::TEMPORARY_REDIRECT),
+        (Some("https://images.example"), "http", "http://bucket.example", StatusCode::OK),
+    ] {
+        (gateway.public_url, gateway.bucket_url) = (public_url, bucket_url);
+        gateway.restart().await;
+
+        let answer = gateway.request(Method::GET, &layer, &[("x-forwarded-proto", scheme_at_proxy)]).await;
+        assert_eq!(answer.status, expected, "{public_url:?}, {scheme_at_proxy} to {bucket_url}");
+    }
+}
+
+#[tokio::test]
 async fn redirects_are_disabled_by_default() {
     let (gateway, image) = stored("127.0.0.0/8").await;
     let gateway = gateway.redirecting(None).await;

@@ -65,6 +65,10 @@ pub(crate) struct GatewayFixture {
     settings: Vec<UpstreamSettings>,
     pub(crate) anonymous: bool,
     redirects: Option<Redirects>,
+    /// Where redirects lead. Takes effect at the next start.
+    pub(crate) bucket_url: &'static str,
+    /// Takes effect at the next start.
+    pub(crate) public_url: Option<&'static str>,
     trusted_proxies: Vec<IpNet>,
     /// The kind of store.
     store_kind: StoreKind,
@@ -165,6 +169,8 @@ impl GatewayFixture {
             settings,
             anonymous: true,
             redirects: None,
+            bucket_url: "https://bucket.example",
+            public_url: None,
             trusted_proxies: Vec::new(),
             store_kind: StoreKind::Directory,
             prefetch: None,
@@ -325,7 +331,7 @@ impl GatewayFixture {
         let directory = async || opened.store;
         self.store = Some(match &self.store_kind {
             StoreKind::Directory => directory().await,
-            StoreKind::Signing => SigningStore::new(directory().await),
+            StoreKind::Signing => SigningStore::new(directory().await, self.bucket_url),
             StoreKind::FailingWrites(failure) => FailingWrites::new(directory().await, *failure),
             StoreKind::BucketAndDisk(bucket) => {
                 storage.disk = Some(DiskConfig { path: self.folder.path().join("cache"), max_bytes: None });
@@ -431,6 +437,7 @@ impl GatewayFixture {
             min_free_bytes: self.min_free_bytes,
             space: self.storage.clone(),
             redirects: self.redirects.clone(),
+            public_url: self.public_url.map(|url| url.parse().unwrap()),
             prefetch: self.prefetch,
             backup_interval: matches!(self.store_kind, StoreKind::WholeBucket(_)).then_some(Duration::from_hours(4)),
             drain_timeout: TIMEOUT,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use http::uri::Scheme;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
@@ -108,11 +109,12 @@ impl BlobReader {
     }
 
     /// Returns a presigned URL to which the client can be redirected. `None` if the blob is still downloading, if its
-    /// object is missing, or if the store cannot create such a URL. The gateway then serves the bytes itself.
-    pub async fn presign(&self, source: &BlobSource, expiry: Duration) -> Option<SignedUrl> {
+    /// object is missing, or if the store cannot create a URL for a client that has used `scheme`. The gateway then serves
+    /// the bytes itself.
+    pub async fn presign(&self, source: &BlobSource, expiry: Duration, scheme: &Scheme) -> Option<SignedUrl> {
         let ByteOrigin::Stored(location, _) = &source.origin else { return None };
         let signed = match self.store.presign(&location.key, expiry).await {
-            Ok(signed) => signed?,
+            Ok(signed) => signed.filter(|url| may_redirect(scheme, url))?,
             Err(error) => {
                 let cause = &error as &dyn std::error::Error;
                 warn!(object = %location.key, error = cause, "failed to sign a redirect URL; the gateway sends the \
@@ -131,6 +133,11 @@ impl BlobReader {
         self.objects.redirected(location.key, expiry);
         Some(signed)
     }
+}
+
+/// No redirect leads from HTTPS to HTTP. It would expose the layer, and containerd refuses it.
+pub(super) fn may_redirect(from: &Scheme, to: &SignedUrl) -> bool {
+    *from == Scheme::HTTP || to.expose().starts_with("https:")
 }
 
 fn mark_unreadable(metadata: &MetadataCache, object: ObjectKey, error: &StorageError) {

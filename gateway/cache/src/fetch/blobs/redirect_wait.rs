@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::uri::Scheme;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
 use roadstead_proto::epoch::FencingToken;
@@ -13,6 +14,7 @@ use roadstead_proto::trace;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Blobs;
+use super::reader::may_redirect;
 use crate::fetch::blob_bytes::{BlobSource, ByteOrigin, DownloadRead};
 use crate::fetch::in_flight::StorageResult;
 
@@ -21,26 +23,28 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 
 impl Blobs {
     /// If a crowd is requesting the download of `source`, waits until the blob is stored and returns the stored object.
-    /// `None` means that the client should read `source`. `began` is the time at which its request arrived.
+    /// `None` means that the client should read `source`. `began` is the time at which its request arrived, and
+    /// `scheme` is the one that it has used.
     ///
     /// The cache status stays that of the download, because the blob was not cached when it was requested.
-    pub async fn wait_for_redirect(&self, source: &BlobSource, began: Instant) -> Option<BlobSource> {
+    pub async fn wait_for_redirect(&self, source: &BlobSource, began: Instant, scheme: &Scheme) -> Option<BlobSource> {
         let ByteOrigin::Download(read) = &source.origin else { return None };
         let size = source.size?;
         let deadline = read.download.crowd.join(began, self.timeouts.redirect)?;
 
-        let location = timeout_at(deadline, self.stored_location(read, size)).await.ok()??;
+        let location = timeout_at(deadline, self.stored_location(read, size, scheme)).await.ok()??;
         let origin = ByteOrigin::Stored(location, Arc::new(self.objects.read(location.key)?));
         Some(BlobSource { upstream: source.upstream, size: Some(location.size), status: source.status, origin })
     }
 
     /// Waits for the location of the stored blob. Returns `None` as soon as a redirect is no longer likely.
-    async fn stored_location(&self, read: &DownloadRead, size: u64) -> Option<BlobLocation> {
+    async fn stored_location(&self, read: &DownloadRead, size: u64, scheme: &Scheme) -> Option<BlobLocation> {
         let DownloadRead { download, target, .. } = read;
         let any_object = ObjectKey { digest: download.digest(), token: FencingToken(0) };
         let validity = Duration::from_mins(1);
-        let signed = || async { matches!(self.reader.store.presign(&any_object, validity).await, Ok(Some(_))) };
-        if !*download.crowd.can_sign.get_or_init(signed).await {
+        let sign = || async { self.reader.store.presign(&any_object, validity).await.ok().flatten() };
+        let sample = download.crowd.sample_url.get_or_init(sign).await.as_ref()?;
+        if !may_redirect(scheme, sample) {
             return None;
         }
 

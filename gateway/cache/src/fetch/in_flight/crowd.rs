@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use roadstead_storage::blob::SignedUrl;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -27,8 +28,9 @@ pub(crate) struct Crowd {
     first_bytes_at: OnceLock<Instant>,
     /// Whether this gateway downloads the blob without storing it.
     is_unstored: AtomicBool,
-    /// Whether the store signs URLs. Only one client asks, because that can take a request to the cloud provider.
-    pub(crate) can_sign: OnceCell<bool>,
+    /// Shows whether the store signs URLs, and for which scheme. Only one client asks, because that can take a request to
+    /// the cloud provider.
+    pub(crate) sample_url: OnceCell<Option<SignedUrl>>,
 }
 
 impl Crowd {
