@@ -8,7 +8,7 @@ use roadstead_access::authorization::{AccessError, registry_access};
 use roadstead_api::NO_FALLBACK_HEADER;
 use roadstead_base::oci::pull_path::NO_REGISTRY;
 use roadstead_cache::fetch::error::FetchError;
-use roadstead_cache::first_use::{NotCreated, NotServed};
+use roadstead_cache::first_use::{Goal, NotCreated, NotServed};
 use roadstead_proto::cache::source::SourceKey;
 use roadstead_proto::configuration::direct_entry::ANNOUNCES_DIRECT_ENTRY;
 use roadstead_proto::configuration::registry::RegistryId;
@@ -137,8 +137,8 @@ impl PullHandler {
                 self.resolver.is_closed(&candidates).await
             }
             OriginQuestion::FirstUse(wanted) => {
-                let probed =
-                    self.authorizer.first_uses.probe(&wanted, &self.authorizer.creator(principal, request)).await;
+                let creator = self.authorizer.creator(principal, request);
+                let probed = self.authorizer.first_uses.run(&wanted, &creator, Goal::Probe).await;
                 probed.is_err_and(|reason| means_closed(&reason))
             }
         };

@@ -455,8 +455,12 @@ fn describe_no_upstream(NoUpstream { reason, message, reports_denied_access }: &
             ErrorCode::DeadlineExceeded => response(StatusCode::GATEWAY_TIMEOUT, OciCode::Unavailable),
             _ => response(StatusCode::BAD_GATEWAY, OciCode::Unavailable).retry_after(fault.retry_after()),
         },
-        NotCreated::NotServed(NotServed::Unreachable | NotServed::Untrusted(_)) => {
-            response(StatusCode::BAD_GATEWAY, OciCode::Unavailable)
+        NotCreated::NotServed(NotServed::Unreachable | NotServed::Untrusted(_) | NotServed::NoRegistry) => {
+            response(StatusCode::BAD_GATEWAY, OciCode::Unavailable).retry_after(None)
+        }
+        // `Retry-After` marks the 404 as doubtful, as it does for a host that has an upstream.
+        NotCreated::NotServed(NotServed::UnprovenNotFound) => {
+            response(StatusCode::NOT_FOUND, OciCode::NameUnknown).retry_after(None)
         }
         // Docker and containerd print the status line of a 403, but only "not found" for a 404.
         NotCreated::NotServed(NotServed::Refused) | NotCreated::Limit(_) if *reports_denied_access => {

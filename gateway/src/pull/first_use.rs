@@ -7,7 +7,7 @@ use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{Candidates, FirstUse};
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::Authentication;
-use roadstead_cache::first_use::{Creator, NotCreated};
+use roadstead_cache::first_use::{Creator, Goal, NotCreated};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::namespace::Namespace;
@@ -59,7 +59,7 @@ impl PullAuthorizer {
     pub(super) async fn create_upstream(
         &self,
         pull: &Pull,
-        mut wanted: FirstUse,
+        wanted: FirstUse,
         principal: &Principal,
         request: RequestHead<'_>,
     ) -> Result<Candidates, PullError> {
@@ -70,10 +70,11 @@ impl PullAuthorizer {
         let _slots =
             self.unfinished.admit(&client_key(principal, request.client), authentication, &request.head.headers)?;
 
-        if !matches!(pull.operation, Operation::Manifest(_)) {
-            wanted.reference = None;
-        }
-        let Err(reason) = self.first_uses.create(&wanted, &self.creator(principal, request)).await else {
+        let goal = match pull.operation {
+            Operation::Manifest(_) | Operation::Tags(_) => Goal::Create,
+            Operation::Blob(_) | Operation::Referrers { .. } => Goal::CatchUp,
+        };
+        let Err(reason) = self.first_uses.run(&wanted, &self.creator(principal, request), goal).await else {
             return self.authorize(pull, request).await.1;
         };
 

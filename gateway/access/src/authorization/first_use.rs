@@ -19,7 +19,7 @@ pub struct FirstUse {
     pub registry: Arc<Registry>,
     pub host: AutomaticHost,
     pub repository: RepositoryName,
-    /// What the host has to serve: the requested or pinned manifest. `None` if the client asks for no manifest.
+    /// What the host has to serve: the requested or pinned manifest. `None` stands for the tag list.
     pub reference: Option<Reference>,
     /// If the image replaces the requested one: the refusal of the pull, in case the host gets no upstream.
     pub if_unavailable: Option<Arc<Denial>>,

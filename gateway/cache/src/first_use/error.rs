@@ -5,7 +5,7 @@ use roadstead_proto::configuration::upstream::IneligibleHost;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::text::shell_word;
-use roadstead_upstream::requests::first_manifest::NotServed;
+use roadstead_upstream::requests::first_request::NotServed;
 
 /// `Display` is a clause for the client.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -32,10 +32,6 @@ pub enum NotCreated {
 impl NotCreated {
     /// The whole message, with advice. `registry` is the value for `--registry`.
     pub fn message(&self, host: &Namespace, registry: &str) -> String {
-        if self.is_temporary() {
-            return format!("the registry has no upstream for {host} yet: {self}");
-        }
-
         let target = format!("{} --registry {registry}", shell_word(host));
         let create = format!("roadstead upstream create {target}");
         let advice = match self {
@@ -53,11 +49,14 @@ impl NotCreated {
             Self::NotServed(NotServed::Untrusted(problem)) => {
                 format!("{problem}; to trust a private CA, run `{create} --upstream-ca FILE`")
             }
-            Self::NotServed(NotServed::NoRegistry) => "check that the image's name starts with its registry".to_owned(),
+            Self::NotServed(NotServed::NoRegistry | NotServed::UnprovenNotFound) => {
+                "check that the image's name starts with its registry, and that no firewall blocks the host".to_owned()
+            }
             Self::NotServed(NotServed::NotFound) => "check the image's name and tag".to_owned(),
             Self::NotServed(NotServed::Refused) => {
                 format!("check the name; for a private image, run `{create} --username NAME --password-file FILE`")
             }
+            _ if self.is_temporary() => return format!("the registry has no upstream for {host} yet: {self}"),
             _ => return format!("{self}, so {}", unknown_host(host, registry)),
         };
         format!("{self}, so the registry has no upstream for {host}: {advice}")
@@ -65,6 +64,12 @@ impl NotCreated {
 
     /// Whether the same request may succeed soon, without a person changing anything.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Self::NotServed(NotServed::Fault(_)) | Self::TooManyAttempts | Self::NotStored)
+        use NotServed::{Fault, NoRegistry, UnprovenNotFound, Unreachable};
+        matches!(
+            self,
+            Self::NotServed(Fault(_) | Unreachable | NoRegistry | UnprovenNotFound)
+                | Self::TooManyAttempts
+                | Self::NotStored
+        )
     }
 }

@@ -1,7 +1,7 @@
 //! Creates the upstream for a public host when a client first pulls from it.
 //!
-//! Routing has already applied the rules. The host must then serve the manifest to an anonymous client, before anything
-//! is stored. Concurrent requests share that attempt, and its failure is remembered for a short time.
+//! Routing has already applied the rules. The host must then serve the manifest or the tag list to an anonymous client,
+//! before anything is stored. Concurrent pulls share that request.
 
 mod attempts;
 mod error;
@@ -14,9 +14,9 @@ use http::HeaderValue;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::FirstUse;
 use roadstead_base::headers::client_address::ClientNetwork;
-use roadstead_base::limits::concurrency::Requester;
+use roadstead_base::limits::concurrency::{ClientKey, Requester, Requesters};
 use roadstead_base::memory::ttl_cache::TtlCache;
-use roadstead_base::single_flight::{FlightRole, SingleFlight};
+use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::{Snapshot, UpstreamView};
 use roadstead_proto::clock::Clock;
@@ -24,6 +24,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::{AutomaticHost, AutomaticLimits};
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
@@ -32,19 +33,18 @@ use roadstead_proto::records::statistics::account_label;
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::record::ChangeRecord;
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::requests::first_manifest;
-pub use roadstead_upstream::requests::first_manifest::{NotServed, is_behind_proxy};
+use roadstead_upstream::requests::first_request;
+pub use roadstead_upstream::requests::first_request::{NotServed, is_behind_proxy};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use self::attempts::{Attempts, WRONG_HOST, WRONG_IMAGE};
+use self::attempts::{Attempts, REAL_HOST, WRONG_HOST};
 pub use self::error::NotCreated;
 
-/// How long a definite answer is reused, such as that a host is private.
-const ANSWER_KEPT: Duration = Duration::from_secs(30);
-/// How long a failure is reused that may pass.
-const FAULT_KEPT: Duration = Duration::from_secs(3);
-const FAILURES_IN_MEMORY: u64 = 10_000;
+/// How long the later requests of a pull that has gone to its origin rely on the answer that the origin is closed to
+/// Roadstead. Otherwise each layer would be another attempt. It never fails a request that could create the upstream.
+const CLOSED_KEPT: Duration = Duration::from_secs(30);
+const ANSWERS_IN_MEMORY: u64 = 10_000;
 /// How long a pull waits for the nodes, and then for this gateway to load the new configuration.
 const METADATA_WAIT: Duration = Duration::from_secs(5);
 
@@ -69,10 +69,42 @@ impl Creator {
         let name = self.principal.name();
         account_label(name.kind.label(), name.account)
     }
+
+    /// An account at one address. A fleet often shares a token, and one machine must not stop the others.
+    fn requester(&self, group: GroupId) -> Requester {
+        let network = self.address.map(|address| IpAddr::from(ClientNetwork::from(address)));
+        let client = ClientKey::Account(group, "creator", format!("{} {network:?}", self.account()).into());
+        Requester { client, ..Requester::background(group) }
+    }
 }
 
-/// A whole host, or one of its repositories.
-type Subject = (AutomaticHost, Option<RepositoryName>);
+/// What a request does about a host that has no upstream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Goal {
+    /// Asks the host, and creates its upstream.
+    Create,
+    /// Asks the host, and stores nothing.
+    Probe,
+    /// Only waits for an upstream that another gateway has just created: a client may ask one for the manifest, and this
+    /// one for the layers.
+    CatchUp,
+}
+
+/// What a host's answer is about.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Subject {
+    Host,
+    Repository(RepositoryName),
+    /// A manifest, or else the tag list.
+    Content(RepositoryName, Option<Reference>),
+}
+
+impl Subject {
+    /// The subjects of a request, the widest first.
+    fn of(FirstUse { repository, reference, .. }: &FirstUse) -> [Self; 3] {
+        [Self::Host, Self::Repository(repository.clone()), Self::Content(repository.clone(), reference.clone())]
+    }
+}
 
 pub struct FirstUses {
     /// Not the client of the stored upstreams, whose queues and records must have no room for invented hosts.
@@ -82,8 +114,8 @@ pub struct FirstUses {
     audit: Arc<AuditLog>,
     clock: Arc<dyn Clock>,
     attempts: Attempts,
-    failures: TtlCache<Subject, NotServed>,
-    requests: SingleFlight<(AutomaticHost, RepositoryName, Reference), Result<(), NotServed>>,
+    answers: TtlCache<(AutomaticHost, Subject), NotServed>,
+    requests: SingleFlight<(RegistryId, AutomaticHost, Subject, Goal), Result<(), NotCreated>>,
     creations: SingleFlight<(RegistryId, AutomaticHost, String), Result<(), NotCreated>>,
 }
 
@@ -101,7 +133,7 @@ impl FirstUses {
             snapshots,
             audit,
             attempts: Attempts::new(Arc::clone(&clock)),
-            failures: TtlCache::new(FAILURES_IN_MEMORY, Arc::clone(&clock)),
+            answers: TtlCache::new(ANSWERS_IN_MEMORY, Arc::clone(&clock)),
             clock,
             requests: SingleFlight::default(),
             creations: SingleFlight::default(),
@@ -110,15 +142,11 @@ impl FirstUses {
 
     /// Creates the upstream. If this succeeds, the gateway's configuration has it.
     pub async fn create(self: &Arc<Self>, wanted: &FirstUse, creator: &Creator) -> Result<(), NotCreated> {
-        self.attempt(wanted, creator, true).await
+        self.run(wanted, creator, Goal::Create).await
     }
 
-    /// Finds out whether the host serves the manifest, and stores nothing.
-    pub async fn probe(self: &Arc<Self>, wanted: &FirstUse, creator: &Creator) -> Result<(), NotCreated> {
-        self.attempt(wanted, creator, false).await
-    }
-
-    async fn attempt(self: &Arc<Self>, wanted: &FirstUse, creator: &Creator, stores: bool) -> Result<(), NotCreated> {
+    /// If this succeeds, the gateway's configuration has the upstream, unless the goal is [`Goal::Probe`].
+    pub async fn run(self: &Arc<Self>, wanted: &FirstUse, creator: &Creator, goal: Goal) -> Result<(), NotCreated> {
         let group = wanted.registry.group;
         if is_behind_proxy() {
             return Err(NotCreated::BehindProxy);
@@ -126,83 +154,83 @@ impl FirstUses {
         if !creator.may_create_in(group) {
             return Err(NotCreated::NeedsToken);
         }
-        self.check_earlier_failures(wanted)?;
+        self.check_earlier_answers(wanted, goal)?;
 
-        let client = (group, creator.account(), creator.address.map(|address| ClientNetwork::from(address).into()));
-        let attempt = self.attempts.begin(&client).await.ok_or(NotCreated::TooManyAttempts)?;
+        let requester = creator.requester(group);
+        if !self.attempts.has_budget(&requester.client) {
+            return Err(NotCreated::TooManyAttempts);
+        }
+
+        let [.., content] = Subject::of(wanted);
+        let key = (wanted.registry.id, wanted.host.clone(), content, goal);
+        let attempt = |clients| Arc::clone(self).attempt(wanted.clone(), goal, clients);
+        tokio::select! {
+            biased;
+            // The pull of another image may create the upstream first.
+            () = self.snapshots.wait_until(|snapshot| has_upstream(snapshot, wanted)), if goal != Goal::Probe => return Ok(()),
+            shared = self.requests.run_for(requester, key, attempt) => shared.map_err(|_| NotCreated::NotStored)?.0?,
+        }
+
+        if goal == Goal::Create { self.store(wanted, creator).await } else { Ok(()) }
+    }
+
+    /// Takes one turn, however many clients wait for the result.
+    async fn attempt(self: Arc<Self>, wanted: FirstUse, goal: Goal, clients: Requesters) -> Result<(), NotCreated> {
+        let attempt = self.attempts.begin(&clients).await.ok_or(NotCreated::TooManyAttempts)?;
 
         // Another request may have got the answer while this one was waiting for its turn.
-        let earlier = self.check_earlier_failures(wanted);
-        if earlier.is_err() || (stores && has_upstream(&self.snapshots.current(), wanted)) {
+        let earlier = self.check_earlier_answers(&wanted, goal);
+        if earlier.is_err() || (goal != Goal::Probe && has_upstream(&self.snapshots.current(), &wanted)) {
             attempt.end(Duration::ZERO);
             return Ok(earlier?);
         }
 
-        let (result, role) = match &wanted.reference {
-            Some(reference) => self.request_manifest(wanted, reference).await,
-            None => (self.catch_up(wanted).await, FlightRole::Led),
-        };
-        let result = match result {
-            Ok(()) if stores && wanted.reference.is_some() => self.store(wanted, creator).await,
-            other => other,
-        };
-
-        attempt.end(match &result {
-            _ if role == FlightRole::Joined => Duration::ZERO,
-            Ok(()) if stores => Duration::ZERO,
-            Ok(()) | Err(NotCreated::NotServed(NotServed::Refused)) => WRONG_IMAGE,
+        let result = if goal == Goal::CatchUp { self.catch_up(&wanted).await } else { self.ask(&wanted).await };
+        attempt.end(match result {
+            Ok(()) | Err(NotCreated::NotServed(NotServed::Refused | NotServed::NotFound | NotServed::Fault(_))) => {
+                REAL_HOST
+            }
             Err(_) => WRONG_HOST,
         });
         result
     }
 
-    fn check_earlier_failures(&self, wanted: &FirstUse) -> Result<(), NotServed> {
-        let failure = |repository| self.failures.get(&(wanted.host.clone(), repository));
-        failure(None).or_else(|| failure(Some(wanted.repository.clone()))).map_or(Ok(()), Err)
-    }
-
-    async fn request_manifest(
-        self: &Arc<Self>,
-        wanted: &FirstUse,
-        reference: &Reference,
-    ) -> (Result<(), NotCreated>, FlightRole) {
-        let key = (wanted.host.clone(), wanted.repository.clone(), reference.clone());
-        let (this, group, (host, repository, reference)) = (Arc::clone(self), wanted.registry.group, key.clone());
-        let request = async move {
-            let view = UpstreamView::provisional(group, &host);
-            let result =
-                first_manifest::request(&this.client, &view, &repository, &reference, Requester::background(group))
-                    .await;
-            if let Err(failure) = &result {
-                this.remember(host, repository, failure.clone());
+    fn check_earlier_answers(&self, wanted: &FirstUse, goal: Goal) -> Result<(), NotServed> {
+        let now = self.clock.monotonic();
+        for subject in Subject::of(wanted) {
+            if let Some(earlier) = self.answers.last(&(wanted.host.clone(), subject))
+                && earlier.is_valid(now)
+                && (goal != Goal::Create || now.since(earlier.at) < limits::TAG_TTL_DEFAULT)
+            {
+                return Err(earlier.answer);
             }
-            result
-        };
-
-        match self.requests.run(key, || request).await {
-            Ok((result, role)) => (result.map_err(Into::into), role),
-            Err(_) => (Err(NotCreated::NotStored), FlightRole::Led),
         }
+        Ok(())
     }
 
-    /// A failure counts for the whole host only if it has happened before the host has seen the repository's name.
-    /// Otherwise one client could keep a host from all others by naming a repository that fails.
-    fn remember(&self, host: AutomaticHost, repository: RepositoryName, failure: NotServed) {
-        let (repository, kept) = match failure {
-            NotServed::NotPublic => (None, ANSWER_KEPT),
-            NotServed::LookupFailed => (None, FAULT_KEPT),
-            NotServed::Refused => (Some(repository), ANSWER_KEPT),
-            NotServed::Unreachable | NotServed::Untrusted(_) | NotServed::NoRegistry | NotServed::Fault(_) => {
-                (Some(repository), FAULT_KEPT)
-            }
-            // The repository may have other tags.
-            NotServed::NotFound => return,
+    /// Asks the host, and remembers a negative answer. Failures are left to the client, which spaces out their requests.
+    async fn ask(&self, wanted: &FirstUse) -> Result<(), NotCreated> {
+        let FirstUse { registry, host, repository, reference, .. } = wanted;
+        let view = UpstreamView::provisional(registry.group, host);
+        let Err(answer) = first_request::request(&self.client, &view, repository, reference.as_ref()).await else {
+            return Ok(());
         };
-        self.failures.insert((host, repository), failure, kept);
+
+        // An answer counts for the whole host only if it came before the host has seen the repository's name. Otherwise
+        // one client could keep a host from all others.
+        let [whole_host, whole_repository, content] = Subject::of(wanted);
+        let (subject, kept) = match answer {
+            NotServed::NotPublic => (whole_host, CLOSED_KEPT),
+            NotServed::LookupFailed => (whole_host, limits::TAG_TTL_DEFAULT),
+            // Some registries refuse the tag list of a repository whose images are public.
+            NotServed::Refused if reference.is_some() => (whole_repository, CLOSED_KEPT),
+            NotServed::Refused | NotServed::NotFound => (content, limits::TAG_TTL_DEFAULT),
+            _ => return Err(answer.into()),
+        };
+        self.answers.insert((host.clone(), subject), answer.clone(), kept);
+        Err(answer.into())
     }
 
-    /// Waits for an upstream that another gateway has just created: a client may ask one for the manifest, and this one for
-    /// the layers.
     async fn catch_up(&self, wanted: &FirstUse) -> Result<(), NotCreated> {
         let Ok(Ok(newest)) = timeout(METADATA_WAIT, self.meta.configuration(Consistency::Linearizable)).await else {
             return Err(NotCreated::NotStored);

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, select_all};
 use reqwest::Method;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Auth, Config, Fault, TokenAuth, Upstream};
+use roadstead_synthetic::registry::{Auth, Config, Effect, Fault, Kind, TokenAuth, Upstream};
 use serde_json::{Value, json};
 
 use crate::support::answer::Answer;
@@ -15,6 +15,7 @@ use crate::support::gateway::{GatewayFixture, eventually};
 use crate::support::internet::PublicHosts;
 
 const HOST: &str = "one.public.example";
+const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_hours(24);
 
 /// A registry that creates upstreams, and a public registry with the image `app:1` and the private repository `secret`.
@@ -137,7 +138,8 @@ async fn a_host_that_serves_no_manifest_gets_a_clear_error_and_no_upstream() {
         ("one.public.example/app/manifests/2", 404, "does not have the image"),
         ("one.public.example/secret/manifests/1", 403, "denies access to the image without an account"),
         ("one.public.example/other/manifests/broken", 502, "responded with 500"),
-        ("one.public.example/app/tags/list", 404, "no image has been pulled from the host yet"),
+        ("one.public.example/missing/tags/list", 404, "does not have the image"),
+        ("one.public.example/secret/tags/list", 403, "denies access to the image without an account"),
         (&layer, 404, "no image has been pulled from the host yet"),
     ] {
         assert_refused(&fixture.get(path).await, status, words);
@@ -149,15 +151,159 @@ async fn a_host_that_serves_no_manifest_gets_a_clear_error_and_no_upstream() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_asked_for_only_once() {
+async fn a_negative_answer_is_reused_within_its_second() {
     let fixture = Fixture::start().await;
-    let paths = ["private.example/app/manifests/1", "one.public.example/secret/manifests/1"];
+    let paths = [
+        "private.example/app/manifests/1",
+        "one.public.example/secret/manifests/1",
+        "one.public.example/app/manifests/2",
+    ];
     join_all(paths.map(|path| fixture.get(path))).await;
     let requests = fixture.requests();
 
-    join_all(paths.repeat(100).into_iter().map(|path| fixture.get(path))).await;
+    join_all(paths.repeat(60).into_iter().map(|path| fixture.get(path))).await;
 
     assert_eq!(fixture.requests(), requests);
+}
+
+#[tokio::test]
+async fn a_first_request_is_repeated_like_any_other() {
+    for (status, code) in [(503, "UNAVAILABLE"), (429, "TOOMANYREQUESTS")] {
+        for content in ["manifests/1", "tags/list"] {
+            let fixture = Fixture::start().await;
+            fixture.public.set_faults([Fault::status(status, code).on_content().times(1)]);
+
+            assert_eq!(fixture.get(&format!("{HOST}/app/{content}")).await.status, 200, "{status} for {content}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_failure_or_a_refusal_fails_no_pull_a_second_later() {
+    for fault in [Fault::status(503, "UNAVAILABLE"), Fault::status(403, "DENIED")] {
+        let fixture = Fixture::start().await;
+        fixture.public.set_faults([fault.clone().on_content()]);
+        assert_ne!(fixture.pull(HOST).await.status, 200);
+
+        fixture.public.set_faults([]);
+        fixture.api.gateway.clock.advance(SECOND);
+
+        assert_eq!(fixture.pull(HOST).await.status, 200, "{fault:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_broken_tag_or_a_refused_tag_list_does_not_fail_the_rest_of_the_repository() {
+    let fixture = Fixture::start().await;
+    fixture.public.set_faults([Fault::status(500, "UNKNOWN").of("2"), Fault::status(403, "DENIED").on(Kind::Tags)]);
+
+    assert_eq!(fixture.get(&format!("{HOST}/app/manifests/2")).await.status, 502);
+    assert_eq!(fixture.get(&format!("{HOST}/app/tags/list")).await.status, 403);
+
+    assert_eq!(fixture.pull(HOST).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_firewalls_page_gets_the_same_status_as_at_a_host_with_an_upstream() {
+    let fixture = Fixture::start().await;
+    fixture.pull("known.public.example").await;
+    fixture.api.add_rule(&format!("replace old.public.example/** with {HOST}/**")).await;
+
+    for (of_firewall, expected) in [(403, 502), (404, 404), (200, 502)] {
+        let page = Fault::bare_status(of_firewall, "<html>Blocked</html>");
+        fixture.public.set_faults([page, Fault::header("content-type", "text/html")]);
+
+        for host in ["known.public.example", HOST, "old.public.example"] {
+            let answer = fixture.get(&format!("{host}/app/manifests/{of_firewall}")).await;
+
+            assert_eq!(answer.status, expected, "{of_firewall} at {host}: {}", answer.message());
+            assert!(!answer.header("retry-after").is_empty(), "{of_firewall} at {host} is not final");
+        }
+    }
+    assert_eq!(fixture.automatic_names().await, ["known.public.example"]);
+}
+
+#[tokio::test]
+async fn the_first_pull_downloads_its_manifest_once() {
+    let fixture = Fixture::start().await;
+    let size = fixture.image.manifest().bytes().len() as u64;
+
+    assert_eq!(fixture.pull(HOST).await.digest(), fixture.image.digest());
+
+    assert_eq!(fixture.public.counters().bytes_of(fixture.image.digest()), size);
+}
+
+#[tokio::test]
+async fn a_registry_that_refuses_head_or_names_no_digest_gets_an_upstream() {
+    for quirk in [Fault::refuse_head(), Fault::new(Effect::OmitDigest)] {
+        let fixture = Fixture::start().await;
+        fixture.public.set_faults([quirk.clone()]);
+
+        assert_eq!(fixture.pull(HOST).await.digest(), fixture.image.digest(), "{quirk:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_answers_everything_with_200_gets_no_upstream() {
+    let fixture = Fixture::start().await;
+    fixture.public.set_faults([Fault::bare_status(200, r#"{"name": "app", "tags": []}"#)]);
+
+    assert_refused(&fixture.pull(HOST).await, 502, "does not respond like a registry");
+    assert_refused(&fixture.get(&format!("{HOST}/app/tags/list")).await, 404, "does not have the image");
+
+    assert_eq!(fixture.automatic().await, [] as [Value; 0]);
+}
+
+#[tokio::test]
+async fn a_tag_list_creates_the_upstream() {
+    let fixture = Fixture::start().await;
+
+    let list = fixture.get(&format!("{HOST}/app/tags/list")).await;
+
+    assert_eq!(serde_json::from_slice::<Value>(&list.body).unwrap()["tags"], json!(["1"]));
+    let [record] = &fixture.changes("upstream.first_use").await[..] else { panic!("expected one record") };
+    assert_eq!((&record["object"]["name"], &record["principal"]["name"]), (&json!(HOST), &json!("rst_reader")));
+}
+
+#[tokio::test]
+async fn pulls_that_only_wait_for_a_first_request_leave_room_for_other_hosts() {
+    let fixture = Fixture::start().await;
+    fixture.public.push("app", "slow", &fixture.image);
+    fixture.public.set_faults([Fault::new(Effect::Hold).on(Kind::ManifestHead).of("slow").times(1)]);
+    let path = format!("{HOST}/app/manifests/slow");
+
+    let crowd = join_all((0..50).map(|_| fixture.get(&path)));
+    let other = async {
+        eventually("the host is asked", async || fixture.public.counters().in_flight(Kind::ManifestHead) == 1).await;
+        let answer = fixture.pull("two.public.example").await;
+        fixture.public.release();
+        answer
+    };
+    let (crowd, other) = tokio::join!(crowd, other);
+
+    assert_eq!(other.status, 200);
+    assert!(crowd.iter().all(|answer| answer.status == 200));
+}
+
+#[tokio::test]
+async fn a_client_has_only_eight_first_requests_running() {
+    let fixture = Fixture::start().await;
+    fixture.public.set_faults([Fault::new(Effect::Hold).on_manifests()]);
+    let hosts: Vec<String> = (0..9).map(|number| format!("silent-{number}.public.example")).collect();
+
+    let (first_to_end, ..) = select_all(hosts.iter().map(|host| Box::pin(fixture.pull(host)))).await;
+
+    assert_refused(&first_to_end, 429, "has named too many hosts");
+    assert_eq!(fixture.requests(), 8);
+}
+
+#[tokio::test]
+async fn without_a_quorum_a_new_host_gets_503() {
+    let fixture = Fixture::start().await;
+
+    fixture.api.gateway.meta.set_outage(true);
+
+    assert_refused(&fixture.pull(HOST).await, 503, "could not be stored");
 }
 
 #[tokio::test]
@@ -206,7 +352,7 @@ async fn a_client_that_invents_hosts_is_stopped_and_stops_nobody_else() {
     let other = fixture.api.gateway.request(Method::GET, &path, &[("authorization", "Bearer rst_maintainer")]).await;
     assert_eq!(other.status, 200);
 
-    fixture.api.gateway.clock.advance(Duration::from_secs(1));
+    fixture.api.gateway.clock.advance(SECOND);
     assert_eq!(fixture.pull("two.public.example").await.status, 200);
 }
 
@@ -217,7 +363,9 @@ async fn only_a_member_of_the_group_or_a_local_client_creates_an_upstream() {
     let remote = ("x-forwarded-for", "203.0.113.1");
 
     for headers in [&[remote][..], &[remote, ("authorization", "Bearer rst_other_reader")]] {
-        assert_refused(&gateway.request(Method::GET, &path, headers).await, 404, "only a pull with a token");
+        for path in [&path, &format!("{HOST}/app/tags/list")] {
+            assert_refused(&gateway.request(Method::GET, path, headers).await, 404, "only a pull with a token");
+        }
     }
     assert_eq!(fixture.requests(), 0);
 
@@ -239,6 +387,7 @@ async fn the_rules_of_the_company_and_the_group_apply_before_any_request() {
     assert_eq!(api.admin().post("/api/v1/groups/1/decisions/recall", recall).await.status, 200);
 
     assert_refused(&fixture.pull("two.public.example").await, 403, "deny **");
+    assert_refused(&fixture.get("two.public.example/app/tags/list").await, 403, "deny **");
     assert_refused(&fixture.get("app/manifests/1?ns=Two.public.example.:443").await, 403, "deny **");
     assert_refused(&fixture.get(&format!("{HOST}/app/manifests/{}", recalled.digest())).await, 403, "poisoned");
     for host in [HOST, "two.public.example"] {

@@ -3,7 +3,7 @@
 pub mod blob_ranges;
 pub mod blob_requests;
 pub mod connection_test;
-pub mod first_manifest;
+pub mod first_request;
 pub mod list_requests;
 pub mod manifest_requests;
 pub mod referrers_index;

@@ -1,6 +1,6 @@
-//! Asks a host that has no upstream yet for a manifest, and says what the outcome shows about the host.
-
-use std::time::Duration;
+//! Asks a host that has no upstream yet for a manifest or a tag list, and says what the outcome shows about the host.
+//!
+//! The requests are those of an ordinary pull, so they are repeated and read in the same way.
 
 use http::StatusCode;
 use roadstead_base::http_exchange::{ConnectionError, ConnectionErrorKind};
@@ -8,23 +8,21 @@ use roadstead_base::limits::concurrency::Requester;
 use roadstead_https::Proxies;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::limits;
 use tracing::info;
 
-use super::manifest_requests;
+use super::{list_requests, manifest_requests};
 use crate::client::UpstreamClient;
-use crate::error::{MissKind, UpstreamAnswer, UpstreamFault};
+use crate::error::{MissKind, Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::protocol::deadline::Deadline;
 use crate::request_kind::Purpose;
-
-/// Time limit for the challenge, the token and the manifest together. It is short, because the host may be a typo.
-pub const FIRST_MANIFEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the resolvers of glibc, musl and macOS say that a name has no address. The standard library keeps only the text
 /// of their errors. Any other text may stand for an outage of DNS.
 const NO_SUCH_NAME: [&str; 4] =
     ["Name or service not known", "No address associated", "Name does not resolve", "nodename nor servname"];
 
-/// Why a host has not served a manifest to an anonymous client. `Display` follows the name of the host, and does not
+/// Why a host has not served a manifest or a tag list to an anonymous client. `Display` follows the name of the host, and does not
 /// tell a private name from an unknown one.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NotServed {
@@ -40,11 +38,15 @@ pub enum NotServed {
     /// The text says what is wrong with the certificate.
     #[error("has no trusted certificate")]
     Untrusted(String),
+    /// A firewall in front of a registry responds like this too, so it says nothing about the image.
     #[error("does not respond like a registry, or leads to an address that is not public")]
     NoRegistry,
+    /// A 404 that may have come from a proxy or a web server.
+    #[error("responded with 404, but not like a registry (the image may exist)")]
+    UnprovenNotFound,
     #[error("denies access to the image without an account, or does not have it")]
     Refused,
-    #[error("does not have the image, or is no registry")]
+    #[error("does not have the image")]
     NotFound,
     /// A 429, a 5xx, a timeout or an explicit denial.
     #[error("{0}")]
@@ -58,16 +60,16 @@ pub fn is_behind_proxy() -> bool {
     Proxies::of_process().https.is_some()
 }
 
-/// Downloads and verifies a manifest, and discards it.
+/// Finds out whether the host is a registry that serves the manifest or, without a `reference`, the repository's tags.
 pub async fn request(
     client: &UpstreamClient,
     view: &UpstreamView,
     repository: &RepositoryName,
-    reference: &Reference,
-    requester: Requester,
+    reference: Option<&Reference>,
 ) -> Result<(), NotServed> {
-    let deadline = Deadline::of_one(requester, FIRST_MANIFEST_TIMEOUT);
-    match manifest_requests::get(client, view, repository, reference, Purpose::Probe, &deadline).await {
+    let timeout = if reference.is_some() { limits::UPSTREAM_HEADER_TIMEOUT } else { limits::LIST_TIMEOUT };
+    let deadline = Deadline::of_one(Requester::background(view.upstream.group), timeout);
+    match ask(client, view, repository, reference, &deadline).await {
         Ok(UpstreamAnswer::Here(_)) => Ok(()),
         Ok(UpstreamAnswer::NotHere(miss)) if miss.kind == MissKind::NotFound => Err(NotServed::NotFound),
         Ok(UpstreamAnswer::NotHere(_)) => Err(NotServed::Refused),
@@ -76,6 +78,31 @@ pub async fn request(
             let is_at_host = deadline.host().is_some_and(|host| *host == *view.host);
             Err(meaning(fault, is_at_host))
         }
+    }
+}
+
+async fn ask(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    reference: Option<&Reference>,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<()>> {
+    let Some(reference) = reference else {
+        return Ok(match list_requests::tags(client, view, repository, deadline).await? {
+            // Only a tag is proof. Some servers answer with an empty list for any name.
+            UpstreamAnswer::Here(tags) if tags.is_empty() => UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND),
+            answer => answer.map(drop),
+        });
+    };
+
+    // The pull downloads the manifest once the upstream exists, and registries count each GET towards their pull limit.
+    // But any web server may answer a HEAD with 200, so without a digest only the manifest itself is proof.
+    match manifest_requests::head(client, view, repository, reference, deadline).await? {
+        UpstreamAnswer::Here(head) if head.digest.is_none() => {
+            Ok(manifest_requests::get(client, view, repository, reference, Purpose::Pull, deadline).await?.map(drop))
+        }
+        answer => Ok(answer.map(drop)),
     }
 }
 
@@ -94,8 +121,9 @@ fn meaning(fault: UpstreamFault, is_at_host: bool) -> NotServed {
             }
             ConnectionErrorKind::Broken | ConnectionErrorKind::Other => NotServed::Unreachable,
         },
-        UpstreamFault::Status { status: StatusCode::NOT_FOUND, .. } => NotServed::NotFound,
-        // A web server that asks for a password in front of a registry sends its own page.
+        UpstreamFault::Status { status: StatusCode::NOT_FOUND, .. } => NotServed::UnprovenNotFound,
+        // A web server that asks for a password in front of a registry sends its own page. This has to count as a
+        // refusal, or no runner could pull from that registry directly.
         UpstreamFault::Status { status: StatusCode::UNAUTHORIZED, .. } if is_at_host => NotServed::Refused,
         UpstreamFault::Status { status, .. } if !status.is_server_error() => NotServed::NoRegistry,
         UpstreamFault::ForbiddenAddress(_)
