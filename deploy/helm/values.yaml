@@ -154,14 +154,14 @@ machines:
 workers: {}
 #  signed:
 #    # Build this image from deploy/worker.Dockerfile. Defaults to the Roadstead image.
-#    image: registry.example.com/roadstead-worker:0.3.0
+#    image: registry.example.com/roadstead-worker:0.4.0
 #    # A Secret that is mounted at /check. Its `token` key holds a token from `roadstead token create NAME --check signed`.
 #    secret: check-signed
 #    # Arguments for `roadstead check run signed`. Unless you set `tlsSecret`, workers reach the gateways over plain HTTP.
 #    args: [--, cosign, verify, --allow-http-registry, --key, /check/vendor.pub, "{image}"]
 #    replicas: 1
 #  scanned:
-#    image: registry.example.com/roadstead-worker:0.3.0
+#    image: registry.example.com/roadstead-worker:0.4.0
 #    secret: check-scanned
 #    # This scan only reports findings. To block images, add: --exit-code=1, --severity=CRITICAL, --ignore-unfixed
 #    # Replace HOST with the host in the worker's ROADSTEAD_URL. See docs/guides/checks.md to exempt these databases from checks.
