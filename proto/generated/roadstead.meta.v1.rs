@@ -4910,10 +4910,6 @@ pub struct SourceStatus {
     pub counted: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "4")]
     pub rate: ::core::option::Option<RateReading>,
-    #[prost(message, optional, tag = "5")]
-    pub blobs: ::core::option::Option<RetryAfter>,
-    #[prost(message, optional, tag = "6")]
-    pub manifests: ::core::option::Option<RetryAfter>,
     /// the group of the upstreams
     #[prost(uint64, tag = "7")]
     pub group: u64,
@@ -4925,6 +4921,9 @@ pub struct SourceStatus {
     pub recovered_ms: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "10")]
     pub failure: ::core::option::Option<SourceFailure>,
+    /// what is left of the pause that its token service has asked for
+    #[prost(uint64, optional, tag = "11")]
+    pub token_pause_ms: ::core::option::Option<u64>,
 }
 /// A failure of a gateway's last request to an upstream registry, or of its last sign-in there.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4944,15 +4943,6 @@ pub struct SourceFailure {
     /// the upstream works, but is too slow or too limited to confirm every tag
     #[prost(bool, tag = "7")]
     pub delays_revalidations: bool,
-}
-/// A pause that an upstream registry has asked for.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RetryAfter {
-    #[prost(uint64, tag = "1")]
-    pub left_ms: u64,
-    /// status of the response
-    #[prost(uint32, tag = "2")]
-    pub status: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RateReading {

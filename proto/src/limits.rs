@@ -244,8 +244,7 @@ pub const NOT_HERE_TTL: Duration = Duration::from_secs(10);
 pub const LIST_TTL: Duration = Duration::from_mins(1);
 /// Time limit of a list of tags or referrers, all pages together: less than the minute after which proxies give up.
 pub const LIST_TIMEOUT: Duration = Duration::from_secs(45);
-/// How long a failed revalidation is cached, so that an unreachable upstream causes one short wait and not one per
-/// pull.
+/// The pause after a failed request to an identity provider or to the metadata, or after a failed prefetch.
 pub const FAULT_TTL: Duration = Duration::from_secs(5);
 /// Most cached negative answers (missing images and failed revalidations), at some 400 bytes each. In a flood of
 /// requests for random names, new answers evict older ones.
@@ -261,12 +260,6 @@ pub const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(5);
 /// A gateway tracks rate limits and circuit breakers for each combination of upstream registry and credentials. It
 /// keeps at most this many combinations. No configuration has that many upstreams.
 pub const SOURCES_IN_MEMORY: u64 = 10_000;
-/// Failed attempts in a row after which an upstream counts as failing. One request makes up to three, so it is never
-/// enough on its own.
-pub const BREAKER_FAULTS: u32 = 5;
-/// A circuit breaker waits at most this long before it probes an upstream again, even if the upstream's `Retry-After`
-/// is longer. One request an hour does no harm, and notices if the rate limit was lifted early.
-pub const BREAKER_RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 
 /// How long a gateway's stream of metadata changes may be silent before it counts as broken. That is six of the node's
 /// heartbeats.

@@ -127,7 +127,7 @@ impl OidcClient {
 pub struct Timeouts {
     /// How long to wait for an upstream's response headers if no cached copy can be served instead.
     pub answer: Duration,
-    /// How long a request waits for the upstream if a stale copy can be served instead.
+    /// How long a revalidation waits for the upstream before it sends a second request beside the first.
     pub stale: Duration,
     /// The extra time, on top of the `answer` timeout, that a reachable upstream gets to start sending a blob. Some
     /// upstreams are proxies that download the whole blob first. The wait ends early if the blob is no longer needed.
@@ -148,6 +148,14 @@ pub struct Timeouts {
     pub resume_pause: Duration,
     /// Longest pause before a broken body is resumed, unless the upstream requests a longer one.
     pub resume_pause_max: Duration,
+}
+
+impl Timeouts {
+    /// How long a pull waits for an answer that it can do without: for one request, and for a second one beside it. Longer
+    /// silence counts as a failure of the upstream.
+    pub fn patience(&self) -> Duration {
+        self.stale * 2
+    }
 }
 
 impl Default for Timeouts {

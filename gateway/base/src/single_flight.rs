@@ -4,18 +4,19 @@
 //! The work runs in its own task, so a caller that is cancelled does not cancel it.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::hash::Hash;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::trace;
+use tokio::time::Instant;
 
 use crate::headers::loop_detection::{self, PassedClusters};
-use crate::limits::concurrency::{ClientKey, Requester, Requesters};
+use crate::limits::concurrency::{ClientKey, Requester, Requesters, Waiting};
 use crate::telemetry::steps;
 
 /// The work ended without a result: it panicked, or the runtime is shutting down.
@@ -32,35 +33,51 @@ pub enum FlightRole {
     Joined,
 }
 
-type FlightResult<V> = Shared<BoxFuture<'static, Result<V, Abandoned>>>;
+struct Flight<V> {
+    result: Shared<BoxFuture<'static, Result<V, Abandoned>>>,
+    requesters: Requesters,
+    began: Instant,
+}
 
 /// The key under which concurrent calls share work. It includes the request's `CDN-Loop` entries. An upstream may
 /// refuse one request as a proxy loop because of those entries, and requests with other entries must not share that
 /// error.
 type FlightKey<K> = (K, Option<PassedClusters>);
 
-type Flights<K, V> = HashMap<FlightKey<K>, (FlightResult<V>, Requesters)>;
+type Flights<K, V> = HashMap<FlightKey<K>, Flight<V>>;
 
 /// Deduplicates concurrent work: calls with the same key share one execution and its result.
 pub struct SingleFlight<K, V> {
     running: Arc<Mutex<Flights<K, V>>>,
+    shared_for: Duration,
+}
+
+impl<K, V> SingleFlight<K, V> {
+    /// Calls join only work that has begun within `time`. Older work, which may be stuck, goes on beside the new one.
+    pub fn shared_for(time: Duration) -> Self {
+        Self { running: Arc::default(), shared_for: time }
+    }
 }
 
 impl<K, V> Default for SingleFlight<K, V> {
     fn default() -> Self {
-        Self { running: Arc::default() }
+        Self::shared_for(Duration::MAX)
     }
 }
 
 /// Removes the key from the map on drop, even if the work panics.
 struct FlightGuard<K: Eq + Hash, V> {
     key: FlightKey<K>,
+    began: Instant,
     running: Arc<Mutex<Flights<K, V>>>,
 }
 
 impl<K: Eq + Hash, V> Drop for FlightGuard<K, V> {
     fn drop(&mut self) {
-        self.running.lock().remove(&self.key);
+        let mut running = self.running.lock();
+        if running.get(&self.key).is_some_and(|flight| flight.began == self.began) {
+            running.remove(&self.key);
+        }
     }
 }
 
@@ -99,19 +116,20 @@ where
     where
         F: Future<Output = V> + Send + 'static,
     {
-        let (result, role) = match self.running.lock().entry((key, loop_detection::passed_clusters())) {
-            Entry::Occupied(flight) => {
-                let (result, requesters) = flight.get();
-                requesters.add(&requester);
+        let key = (key, loop_detection::passed_clusters());
+        let (result, role, _waiting) = {
+            let mut running = self.running.lock();
+            if let Some(flight) = running.get(&key).filter(|flight| flight.began.elapsed() <= self.shared_for) {
+                flight.requesters.add(&requester);
                 // Adds a step to the pull's trace, which says that the pull is waiting for another request's work. No
                 // step is added for background work, such as a metadata read or a sign-in.
                 if requester.client != ClientKey::Background {
                     trace::step(steps::joined);
                 }
-                (result.clone(), FlightRole::Joined)
-            }
-            Entry::Vacant(entry) => {
-                let guard = FlightGuard { key: entry.key().clone(), running: Arc::clone(&self.running) };
+                (flight.result.clone(), FlightRole::Joined, Waiting(flight.requesters.clone()))
+            } else {
+                let began = Instant::now();
+                let guard = FlightGuard { key: key.clone(), began, running: Arc::clone(&self.running) };
                 let requesters = Requesters::new(requester);
 
                 // Boxed, because the `async` block would otherwise reserve space for the future twice. Thousands of
@@ -125,8 +143,8 @@ where
                 });
 
                 let result = task.map(|result| result.map_err(|_| Abandoned)).boxed().shared();
-                let (result, _) = entry.insert((result, requesters));
-                (result.clone(), FlightRole::Led)
+                running.insert(key, Flight { result: result.clone(), requesters: requesters.clone(), began });
+                (result, FlightRole::Led, Waiting(requesters))
             }
         };
 

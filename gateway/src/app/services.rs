@@ -14,7 +14,6 @@ use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::expiry_warnings::Expiries;
 use roadstead_cache::admission::Admission;
 use roadstead_cache::cluster::clock_check::ClockCheck;
-use roadstead_cache::cluster::keep_alive_reports::stagger;
 use roadstead_cache::cluster::session::Session;
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::manifests::ManifestMemory;
@@ -152,7 +151,12 @@ impl Services {
         ));
         let warm_up = Arc::new(WarmUp {
             first_uses,
-            admission: Arc::new(Admission::new(Arc::clone(&resolver), Arc::clone(&meta), config.timeouts.stale)),
+            admission: Arc::new(Admission::new(
+                Arc::clone(&resolver),
+                Arc::clone(&blobs),
+                Arc::clone(&meta),
+                config.timeouts.stale,
+            )),
             clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),
             blobs: Arc::clone(&blobs),
@@ -309,7 +313,6 @@ async fn fetch_services(
         metrics.upstreams.clone(),
         count,
         config.timeouts,
-        stagger(&config.gateway),
         Passwords::new(
             Arc::clone(&components.identities),
             Arc::clone(&clock),
@@ -353,7 +356,6 @@ fn first_use_client(
         UpstreamMetrics::default(),
         Arc::new(drop),
         config.timeouts,
-        stagger(&config.gateway),
         Arc::clone(fetch.client.passwords()),
     );
     client

@@ -478,7 +478,7 @@ async fn a_drain_cancels_prefetches_without_clients() {
 }
 
 #[tokio::test]
-async fn a_prefetch_is_not_used_as_circuit_breaker_probe() {
+async fn prefetches_pause_while_the_upstream_is_failing() {
     let gateway = GatewayFixture::start().await.prefetching(4).await;
     for seed in 10..20 {
         let repository = format!("broken{seed}");
@@ -486,7 +486,6 @@ async fn a_prefetch_is_not_used_as_circuit_breaker_probe() {
         gateway.upstream().set_faults([Fault::status(500, "UNKNOWN").on(Kind::BlobGet)]);
         gateway.get(&blob(&repository, other.layers()[0].digest())).await;
     }
-    // The circuit breaker allows one probe after its delay.
     gateway.upstream().set_faults([]);
     gateway.clock.advance(std::time::Duration::from_secs(5));
     let image = pushed(&gateway, "a", 1, &[2000]);

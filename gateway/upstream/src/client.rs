@@ -19,7 +19,6 @@ use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Origin, SourceId, UpstreamUrl};
-use roadstead_proto::error::ErrorCode;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::fleet::{SourceFailure, SourceStatus};
 use roadstead_proto::records::statistics::Counts;
@@ -31,8 +30,8 @@ use url::Url;
 use crate::authentication::credential_guard::{CredentialGuard, RefusedCredentials, UpstreamAccount};
 use crate::authentication::token::{Authorization, UpstreamTokens};
 use crate::error::{Result, UpstreamFault};
+use crate::health::account::{Circuit, HealthRecords, REPORTED_SOURCES_MAX};
 use crate::health::rate_budget::RateLimitStatus;
-use crate::health::source::{Circuit, HealthRecords, REPORTED_SOURCES_MAX};
 use crate::passwords::Passwords;
 use crate::protocol::accounting::{RequestCounter, StatisticsSink};
 use crate::protocol::challenge::SentChallenge;
@@ -40,6 +39,11 @@ use crate::protocol::concurrency_limits::request_slots;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::error_context;
 use crate::protocol::status::retry_after;
+use crate::request_kind::RequestKind;
+use crate::requests::pacing::{Pacing, RequestHash};
+
+/// How long a pull waits for a failing upstream if it can do without the answer.
+pub const FAILING_WAIT: Duration = Duration::from_secs(1);
 
 /// How long the gateway avoids parallel range requests to an upstream that has ignored or refused one, or has sent a
 /// damaged layer. After a 429 or 503, a host also gets fewer parallel ranges and prefetches for this long.
@@ -84,36 +88,36 @@ pub struct UpstreamClient {
     /// For each upstream, the origin that served its last blob: the registry itself, or the target of its redirect.
     pub(super) blob_origins: Cache<SourceId, Origin>,
     pub(super) guard: Arc<CredentialGuard>,
-    pub(super) health: HealthRecords,
+    pub(super) health: Arc<HealthRecords>,
+    pub(super) pacing: Pacing,
     pub(super) metrics: UpstreamMetrics,
-    /// How long a response may take and still count as prompt.
+    /// How long a revalidation waits before it sends another attempt.
     pub(super) stale_timeout: Duration,
     buffers: Arc<BufferBudget>,
     statistics: StatisticsSink,
 }
 
 impl UpstreamClient {
-    /// Creates a client that sends its requests over `exchange`. If another gateway reports an upstream's
-    /// `Retry-After`, this gateway waits that long plus `stagger`, so that the gateways do not all retry at once. The
-    /// returned receiver gets a message whenever an upstream refuses its stored credentials.
+    /// Creates a client that sends its requests over `exchange`. The returned receiver gets a message whenever an
+    /// upstream refuses its stored credentials.
     pub fn new(
         exchange: Arc<dyn HttpExchange>,
         clock: Arc<dyn Clock>,
         metrics: UpstreamMetrics,
         statistics: StatisticsSink,
         timeouts: Timeouts,
-        stagger: Duration,
         passwords: Arc<Passwords>,
     ) -> (Self, mpsc::UnboundedReceiver<RefusedCredentials>) {
         let (guard, refusals) = CredentialGuard::new(Arc::clone(&clock), metrics.clone());
         let guard = Arc::new(guard);
         let buffers = Arc::new(BufferBudget::default());
         let requests = Arc::new(request_slots());
+        let health = Arc::new(HealthRecords::new(metrics.clone(), Arc::clone(&clock)));
         let tokens = UpstreamTokens::new(
             Arc::clone(&requests),
             Arc::clone(&exchange),
-            Arc::clone(&clock),
-            timeouts.answer,
+            Arc::clone(&health),
+            timeouts,
             Arc::clone(&guard),
             Arc::clone(&buffers),
             passwords,
@@ -121,7 +125,7 @@ impl UpstreamClient {
 
         let challenges = TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         let without_ranges = TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
-        let health = HealthRecords::new(stagger, metrics.clone());
+        let pacing = Pacing::new(Arc::clone(&clock));
 
         let client = Self {
             requests,
@@ -135,6 +139,7 @@ impl UpstreamClient {
             blob_origins: Cache::new(limits::TOKENS_IN_MEMORY),
             guard,
             health,
+            pacing,
             metrics,
             stale_timeout: timeouts.stale,
             buffers,
@@ -158,47 +163,63 @@ impl UpstreamClient {
         self.exchange.reveals_network(url).await
     }
 
-    /// Returns a fault while `circuit` is failing for the repository, or while a rate limit pauses its revalidations or
-    /// its blobs. A pull then gets what is stored, without waiting. This call has no effect: the caller still starts its
-    /// revalidation, which may be the probe that ends the state.
-    pub fn failure(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> Option<UpstreamFault> {
-        self.health.failure(view, circuit, repository, self.clock.monotonic())
+    /// How long a response may take and still count as prompt.
+    pub(super) fn patience(&self) -> Duration {
+        self.tokens.timeouts.patience()
     }
 
-    /// If no request of `circuit` for the repository would be sent now, not even as a probe, returns the error for such a
-    /// request. The refusal is then also counted in the metrics and statistics.
-    pub fn open_fault(
-        &self,
-        view: &UpstreamView,
-        circuit: Circuit,
-        repository: &RepositoryName,
-        requester: &Requester,
-    ) -> Option<UpstreamFault> {
-        let now = self.clock.monotonic();
-        let fault = match circuit {
-            Circuit::Blobs => self.health.refusal(view, circuit, repository, now)?,
-            // A rate limit on GET requests for manifests does not stop a HEAD.
-            Circuit::Manifests => self.health.outage(view, circuit, repository, now)?,
-        };
-        self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
+    /// Whether the repository, its namespace or the whole upstream is [failing](crate::health::failures).
+    pub fn is_failing(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
+        self.health.is_failing(view, circuit, repository)
+    }
 
-        // No request is sent, but the pull's trace shows one that was sent and failed. Users can read the trace, and
-        // must not learn from the circuit breaker's state whether an internal host exists.
+    /// Completes when the upstream is failing, but not before [`FAILING_WAIT`].
+    pub async fn until_failing(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) {
+        loop {
+            tokio::time::sleep(FAILING_WAIT).await;
+            if self.is_failing(view, circuit, repository) {
+                return;
+            }
+        }
+    }
+
+    /// Completes when a pull should take what is stored of a tag or list: the upstream is failing now, and still is after
+    /// [`FAILING_WAIT`].
+    pub async fn keeps_failing(&self, view: &UpstreamView, repository: &RepositoryName) {
+        if !self.is_failing(view, Circuit::Manifests, repository) {
+            std::future::pending::<()>().await;
+        }
+        self.until_failing(view, Circuit::Manifests, repository).await;
+    }
+
+    /// Whether optional requests are welcome: the repository is not failing, and has not just met a rate limit.
+    pub fn is_available(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
+        !self.is_failing(view, circuit, repository) && !self.health.has_limit(view, circuit, Some(repository))
+    }
+
+    /// The rate limit that pauses the repository's blobs, or keeps its tags from being revalidated.
+    pub fn pause(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> Option<UpstreamFault> {
+        match circuit {
+            Circuit::Blobs => self.health.pause(view, RequestKind::BlobGet, repository),
+            Circuit::Manifests => {
+                self.health.pause(view, RequestKind::Revalidation, repository).or_else(|| self.health.token_pause(view))
+            }
+        }
+    }
+
+    /// Records that a request gets `fault` without being sent.
+    pub fn note_not_sent(&self, view: &UpstreamView, circuit: Circuit, requester: &Requester, fault: &UpstreamFault) {
         trace::step(|| steps::asked(&view.upstream.settings.name));
         trace::step(|| fault.step(&view.upstream.settings.name));
-
-        self.counter(view, requester).paused();
-        Some(fault)
-    }
-
-    /// Whether downloads from the repository are sent normally: it is not failing, and has not just met a rate limit.
-    pub fn is_available(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
-        self.health.is_available(view, circuit, repository, self.clock.monotonic())
+        if matches!(fault, UpstreamFault::Paused { .. }) {
+            self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
+            self.counter(view, requester).paused();
+        }
     }
 
     /// What the upstream last reported about its rate limit. `None` if the time window of that report has ended.
     pub fn rate_budget(&self, view: &UpstreamView) -> Option<RateLimitStatus> {
-        self.health.rate_budget(view).filter(|budget| budget.is_valid(self.clock.monotonic()))
+        self.health.rate_budget(view)
     }
 
     /// Whether the upstream's rate limit is nearly reached. Optional requests should then be skipped, to leave the rest
@@ -212,16 +233,6 @@ impl UpstreamClient {
         self.rate_budget(view).is_some_and(|budget| budget.answer.remaining == 0)
     }
 
-    /// Whether downloads from the repository are paused.
-    pub fn is_paused(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
-        self.health.refusal(view, circuit, repository, self.clock.monotonic()).is_some()
-    }
-
-    /// Whether any part of the upstream is failing, or has just met a rate limit.
-    pub(super) fn has_pause(&self, view: &UpstreamView, circuit: Circuit) -> bool {
-        self.health.has_pause(view, circuit, self.clock.monotonic())
-    }
-
     /// Notes a repository that the upstream served before this gateway started. It is used to test the upstream's
     /// password.
     pub fn add_known_repository(&self, view: &UpstreamView, repository: &RepositoryName) {
@@ -230,18 +241,12 @@ impl UpstreamClient {
         }
     }
 
-    /// Whether the repository's blobs are paused because of the upstream's rate limit.
-    pub fn is_rate_limited(&self, view: &UpstreamView, repository: &RepositoryName) -> bool {
-        let fault = self.health.refusal(view, Circuit::Blobs, repository, self.clock.monotonic());
-        fault.is_some_and(|fault| fault.code() == ErrorCode::ResourceExhausted)
-    }
-
     /// Whether the upstream has accepted its password at this gateway, and has not rejected it since.
     pub fn is_signed_in(&self, view: &UpstreamView) -> bool {
         self.guard.is_accepted(&view.source)
     }
 
-    /// What this gateway tells the other gateways about upstreams: remaining rate limits, `Retry-After` waits,
+    /// What this gateway tells the other gateways about upstreams: remaining rate limits, pauses of token services,
     /// recoveries from outages, and successful sign-ins.
     pub fn source_statuses(&self) -> Vec<SourceStatus> {
         let now = self.clock.monotonic();
@@ -293,7 +298,7 @@ impl UpstreamClient {
         for status in statuses {
             self.guard.apply(status, requested_at);
         }
-        self.health.apply(statuses, requested_at, self.clock.monotonic());
+        self.health.apply(statuses, requested_at);
     }
 
     /// The memory budget for responses that are read whole.
@@ -309,9 +314,15 @@ impl UpstreamClient {
         RequestCounter::new(Arc::clone(&self.statistics), Arc::clone(&self.clock), view.upstream.id, requester)
     }
 
-    /// Counts an upstream error in the statistics, because a download succeeded but its content turned out to be
-    /// damaged.
-    pub fn count_damage(&self, view: &UpstreamView, requester: &Requester) {
+    /// Records that a download succeeded, but its content turned out to be damaged.
+    pub(super) fn record_damage(
+        &self,
+        view: &UpstreamView,
+        request: RequestHash,
+        requester: &Requester,
+        fault: &UpstreamFault,
+    ) {
+        self.pacing.record(request, fault, Duration::ZERO, false);
         self.counter(view, requester).add_total(Counts { upstream_faults: 1, ..Counts::default() });
         // The upstream's range responses may have caused the damage, so ranges are avoided for a while.
         self.avoid_ranges(view, RANGES_PAUSE);

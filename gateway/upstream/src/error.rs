@@ -142,12 +142,12 @@ pub enum UpstreamFault {
     /// The upstream refuses the image and gives a reason.
     #[error("denied the image: {}: {}", .0.code, .0.message)]
     Denied(Box<UpstreamDenial>),
-    /// No request was sent: the upstream failed recently, and requests to it are paused.
-    #[error("{}", after_pause(.fault))]
+    /// No request was sent: the upstream has asked for a pause of such requests, or has rejected its password.
+    #[error("requests are paused after an earlier fault: {fault}")]
     Paused {
         /// The earlier failure that caused the pause.
         fault: Box<UpstreamFault>,
-        /// The time until requests to the upstream are allowed again.
+        /// The time until such requests are allowed again.
         retry_in: Duration,
     },
 }
@@ -158,8 +158,8 @@ pub enum LimitScope {
     /// Those of the same kind for the same namespace, at this gateway. The response was for one repository, and the
     /// registry may well serve others.
     Namespace,
-    /// All requests to the upstream, at all gateways. The response came from the token endpoint or from `/v2/`.
-    Upstream,
+    /// Those for new tokens, at all gateways. The response came from the token endpoint.
+    Tokens,
 }
 
 /// The result of work that an upstream can make fail.
@@ -169,16 +169,6 @@ const ASK_ADMIN: &str = "an admin can see the cause with `roadstead why` or `roa
 const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; to allow a host \
                              on another domain, set the upstream's `token_host` (--token-host)";
 
-/// The error message for a request that the open circuit breaker has refused. If the upstream was unreachable, the
-/// message is that of the original failure and does not mention the breaker. Otherwise clients could use the breaker's
-/// state to find out which internal hosts exist.
-fn after_pause(fault: &UpstreamFault) -> String {
-    if fault.is_unreachable() {
-        return fault.to_string();
-    }
-    format!("requests are paused after an earlier fault: {fault}")
-}
-
 impl UpstreamFault {
     pub fn timeout(waited: Duration) -> Self {
         transport_fault(ExchangeError::timeout(waited))
@@ -186,6 +176,14 @@ impl UpstreamFault {
 
     pub(crate) fn bad_answer(cause: &str) -> Self {
         Self::BadAnswer(cause.to_owned())
+    }
+
+    /// The fault of a registry that redirects to `host`, which then asks for credentials.
+    pub(crate) fn moved_to(host: &str) -> Self {
+        Self::Redirect(format!(
+            "the registry has moved to {host}, which asks for a sign-in; credentials are sent only to the upstream's \
+             own URL, so change that to the new address"
+        ))
     }
 
     /// The fault for an unexpected status that the upstream has not explained.
@@ -203,16 +201,38 @@ impl UpstreamFault {
         }
     }
 
-    /// Marks a 429 as one that concerns the whole upstream. Other faults are unchanged.
-    pub(crate) fn for_whole_upstream(mut self) -> Self {
+    /// Marks a 429 as one that concerns only new tokens. Other faults are unchanged.
+    pub(crate) fn of_token_service(mut self) -> Self {
         if let Self::RateLimited { scope, .. } = &mut self {
-            *scope = LimitScope::Upstream;
+            *scope = LimitScope::Tokens;
         }
         self
     }
 
     pub(super) fn paused(self, retry_in: Duration) -> Self {
         Self::Paused { fault: Box::new(self), retry_in }
+    }
+
+    /// The fault that has caused the pause, if this is one.
+    pub fn original(&self) -> &Self {
+        if let Self::Paused { fault, .. } = self { fault } else { self }
+    }
+
+    /// Which requests are limited, if this is a rate limit.
+    pub(crate) fn limit(&self) -> Option<LimitScope> {
+        if let Self::RateLimited { scope, .. } = self.original() { Some(*scope) } else { None }
+    }
+
+    /// Whether the upstream seems to be down.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            // A forbidden address counts just as an unknown host does. Otherwise users could tell from their waits which
+            // names exist in the internal network.
+            Self::Connection(_) | Self::ForbiddenAddress(_) | Self::Timeout(_) => true,
+            // A healthy registry answers 501 to requests that it does not support.
+            Self::Status { status, .. } => status.is_server_error() && *status != StatusCode::NOT_IMPLEMENTED,
+            _ => false,
+        }
     }
 
     /// The category of this error. Callers match on it instead of on the variants.
@@ -241,10 +261,7 @@ impl UpstreamFault {
 
     /// Whether the upstream has rejected the stored password, now or before the current pause.
     pub fn rejects_password(&self) -> bool {
-        match self {
-            Self::Paused { fault, .. } => fault.rejects_password(),
-            other => matches!(other, Self::CredentialsRefused(..)),
-        }
+        matches!(self.original(), Self::CredentialsRefused(..))
     }
 
     /// Whether this gateway is the cause, and not the upstream.
@@ -255,10 +272,7 @@ impl UpstreamFault {
     /// Whether the request got no response at all. The cause may then be this gateway's own network, and other gateways
     /// may still reach the upstream.
     pub fn may_be_local(&self) -> bool {
-        match self {
-            Self::Paused { fault, .. } => fault.may_be_local(),
-            other => matches!(other, Self::Connection(_) | Self::Timeout(_)),
-        }
+        matches!(self, Self::Connection(_) | Self::Timeout(_))
     }
 
     /// Whether the upstream was reached, and the connection then broke.
@@ -333,10 +347,7 @@ impl UpstreamFault {
     /// Describes the fault as an entry for the trace of a pull. Like `Display`, the text reveals nothing about the
     /// internal network.
     pub fn step(&self, upstream: &str) -> Step {
-        let fault = match self {
-            Self::Paused { fault, .. } => fault,
-            fault => fault,
-        };
+        let fault = self.original();
         let (cause, text) = match fault {
             Self::Connection(_) | Self::ForbiddenAddress(_) => {
                 (Cause::UpstreamUnavailable, "does not respond".to_owned())
@@ -363,11 +374,11 @@ impl UpstreamFault {
             _ => (Cause::UpstreamUnavailable, format!("fails: {fault}")),
         };
 
-        let is_paused = matches!(self, Self::Paused { .. }) && !fault.is_unreachable();
-        let pause = match fault {
-            _ if !is_paused => "",
-            Self::RateLimited { scope: LimitScope::Namespace, .. } => " Requests for this namespace are paused.",
-            _ => " Requests to it are paused.",
+        let pause = match self.limit() {
+            _ if !matches!(self, Self::Paused { .. }) => "",
+            Some(LimitScope::Namespace) => " Requests for this namespace are paused.",
+            Some(LimitScope::Tokens) => " Requests for new tokens are paused.",
+            None => " Such requests are paused.",
         };
         Step::failure(cause, format!("Upstream `{upstream}` {text}.{pause}"))
             .with_detail(self.cause())
@@ -380,13 +391,8 @@ impl UpstreamFault {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::ForbiddenAddress(_) => "connection",
-            Self::Paused { fault, .. } if fault.is_unreachable() => "connection",
             _ => self.exact_reason(),
         }
-    }
-
-    fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Connection(_) | Self::ForbiddenAddress(_))
     }
 
     /// The label of this error in metrics and in reports to other gateways. Unlike `reason`, it is not meant for
@@ -413,13 +419,7 @@ impl UpstreamFault {
             Self::QueueFull => "queue_full",
             Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED => "loop",
             Self::Denied(_) => "refused",
-            Self::Paused { fault, .. } => match **fault {
-                Self::CredentialsRefused(..) => "breaker_credentials_refused",
-                Self::RateLimited { .. } => "breaker_rate_limited",
-                Self::Timeout(_) => "breaker_timeout",
-                Self::Connection(_) => "breaker_connection",
-                _ => "breaker_server_error",
-            },
+            Self::Paused { fault, .. } => fault.exact_reason(),
         }
     }
 }
@@ -498,8 +498,6 @@ mod tests {
         let forbidden = UpstreamFault::ForbiddenAddress("10.0.0.1 is not an allowed upstream address".to_owned());
         assert_eq!((closed.to_string(), closed.to_string()), (silent.to_string(), forbidden.to_string()));
         assert_eq!(closed.reason(), forbidden.reason());
-        let paused = UpstreamFault::Paused { fault: Box::new(closed), retry_in: Duration::from_secs(1) };
-        assert_eq!((paused.to_string(), paused.reason()), (forbidden.to_string(), forbidden.reason()));
-        assert_eq!(paused.step("a").text, forbidden.step("a").text);
+        assert_eq!(closed.step("a").text, forbidden.step("a").text);
     }
 }

@@ -15,6 +15,6 @@ pub mod request_kind;
 pub mod requests;
 pub mod transport;
 
-pub use client::UpstreamClient;
+pub use client::{FAILING_WAIT, UpstreamClient};
 pub use transport::replaceable_exchange::ReplaceableExchange;
 pub use transport::reqwest_exchange::ReqwestExchange;

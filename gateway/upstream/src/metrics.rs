@@ -32,8 +32,7 @@ static DOWNLOADS: Family = Family::new(
 static NOT_SENT: Family = Family::new(
     Counter,
     "roadstead_upstream_left_alone_total",
-    "Requests that Roadstead did not send to an upstream because the upstream or the image's namespace was paused, \
-         by reason",
+    "Requests that Roadstead did not send to an upstream because it had asked for a pause, by reason",
 )
 .by(&["circuit", "reason"], &[]);
 static RATE_LIMIT: Family = Family::new(
@@ -46,11 +45,11 @@ static RATE_REMAINING: Family = Family::new(
     "roadstead_upstream_rate_remaining",
     "Number of requests left in the current rate limit window, as last reported by the upstream",
 );
-static BREAKER: Family = Family::new(
+static FAILING: Family = Family::new(
     Gauge,
     "roadstead_upstream_breaker",
-    "State of an upstream's circuit breaker: 0 is closed (healthy), 1 is half-open (testing for recovery), \
-         and 2 is open (requests are paused). Manifests and blobs have separate circuits",
+    "2 while an upstream or some of its repositories are failing, otherwise 0. The label `circuit` tells manifests \
+         from blobs",
 )
 .by(&["circuit"], &[["manifests", ""], ["blobs", ""]]);
 static CREDENTIALS_REFUSED: Family = Family::new(
@@ -75,7 +74,7 @@ static FAMILIES: &[&Family] = &[
     &NOT_SENT,
     &RATE_LIMIT,
     &RATE_REMAINING,
-    &BREAKER,
+    &FAILING,
     &CREDENTIALS_REFUSED,
     &RENEWAL_FAILS,
 ];
@@ -120,7 +119,7 @@ impl UpstreamMetrics {
         self.0.add(upstream.0, &BYTES, NO_LABELS, bytes);
     }
 
-    /// Counts a request that was not sent because of an open circuit breaker.
+    /// Counts a request that was not sent because the upstream has asked for a pause.
     pub fn request_not_sent(&self, upstream: UpstreamId, circuit: &'static str, reason: &'static str) {
         self.0.add(upstream.0, &NOT_SENT, [circuit, reason], 1);
     }
@@ -133,9 +132,9 @@ impl UpstreamMetrics {
         self.0.set(upstream.0, &RATE_REMAINING, NO_LABELS, remaining);
     }
 
-    /// Sets the state of a circuit breaker.
-    pub fn breaker(&self, upstream: UpstreamId, circuit: &'static str, level: u64) {
-        self.0.set(upstream.0, &BREAKER, [circuit, ""], level);
+    /// Sets whether any part of an upstream is failing.
+    pub fn failing(&self, upstream: UpstreamId, circuit: &'static str, is_failing: bool) {
+        self.0.set(upstream.0, &FAILING, [circuit, ""], if is_failing { 2 } else { 0 });
     }
 
     pub fn renewal_fails(&self, upstream: UpstreamId, fails: bool) {

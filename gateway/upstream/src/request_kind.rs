@@ -1,7 +1,7 @@
 //! The kinds of request that are sent to an upstream, and why each is sent.
 
 /// What a request asks an upstream for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum RequestKind {
     ManifestGet,
     ManifestHead,
@@ -20,17 +20,17 @@ pub(crate) enum RequestKind {
     ReferrersRevalidation,
 }
 
-/// Why a request is sent. This decides which of its faults count for the circuit breaker.
+/// Why a request is sent. This decides which of its faults show that the upstream is failing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// A request that a pull cannot do without. Its failures count towards opening the circuit breaker.
+    /// A request that a pull cannot do without. All its failures count.
     Pull,
-    /// A request for a list or a signature. Only a 429 of the registry itself leads to a pause, because these
-    /// requests often fail even at healthy registries.
+    /// A request for a list or a signature. Only silence and a 429 of the registry itself count, because
+    /// these requests often fail even at healthy registries.
     Optional,
     /// A request that may make a download unnecessary, such as a check whether a blob exists. Registries may not
-    /// support it, because docker and containerd never send it. So its failures do not count for the circuit breaker,
-    /// and the caller falls back to a standard request.
+    /// support it, because docker and containerd never send it. So its failures do not count, and the caller
+    /// falls back to a standard request.
     Probe,
 }
 

@@ -124,10 +124,8 @@ pub struct SourceStatus {
     pub counted: Option<String>,
     /// The rate limit and the remaining requests, as the upstream registry last reported them.
     pub rate: Option<RateReading>,
-    /// Set while the upstream registry refuses requests for blobs, and has asked to retry later.
-    pub blobs: Option<RetryAfter>,
-    /// Set while the upstream registry refuses requests for anything but blobs, and has asked to retry later.
-    pub manifests: Option<RetryAfter>,
+    /// What is left of the pause that the registry's token service has asked for.
+    pub token_pause: Option<Duration>,
     /// How long ago the upstream registry last accepted the credentials.
     pub signed_in: Option<Duration>,
     /// How long ago the upstream registry passed a connection test, or answered again after failures.
@@ -182,8 +180,7 @@ impl SourceStatus {
             source,
             counted: None,
             rate: None,
-            blobs: None,
-            manifests: None,
+            token_pause: None,
             signed_in: None,
             recovered: None,
             failure: None,
@@ -193,24 +190,7 @@ impl SourceStatus {
     /// Whether the status has anything to report: a recent success, a rate limit, a pause or a failure.
     pub fn is_news(&self) -> bool {
         let has_success = self.signed_in.iter().chain(&self.recovered).any(|age| *age < SUCCESS_REPORTED_FOR);
-        has_success || self.rate.is_some() || self.blobs.is_some() || self.manifests.is_some() || self.failure.is_some()
-    }
-}
-
-/// A pause that an upstream registry has asked for. Values are ordered by the remaining time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RetryAfter {
-    /// The remaining pause.
-    pub left: Duration,
-    /// The response status: 429, or another status with `Retry-After`.
-    pub status: u16,
-}
-
-impl RetryAfter {
-    /// The rest of this pause once the time `ago` has passed. `None` if the pause is over by then.
-    fn after(self, ago: Duration) -> Option<Self> {
-        let left = self.left.checked_sub(ago).filter(|left| !left.is_zero())?;
-        Some(Self { left, ..self })
+        has_success || self.rate.is_some() || self.token_pause.is_some() || self.failure.is_some()
     }
 }
 
@@ -256,15 +236,14 @@ pub struct Fleet {
 }
 
 /// Merges the status that several gateways report for upstream registries. For each registry and rate-limited account,
-/// it keeps the latest rate limit reading and the longest `Retry-After` pauses.
+/// it keeps the latest rate limit reading and the longest pause.
 #[derive(Debug, Clone, Default)]
 pub struct MergedSources(BTreeMap<(GroupId, SourceId, Option<String>), SourceStatus>);
 
 impl MergedSources {
     /// Merges a status into the set. `ago` is how long ago the gateway reported it.
     pub fn add(&mut self, status: &SourceStatus, ago: Duration) {
-        let SourceStatus { group, source, counted, rate, blobs, manifests, signed_in, recovered, failure } =
-            status.clone();
+        let SourceStatus { group, source, counted, rate, token_pause, signed_in, recovered, failure } = status.clone();
         let rate = rate.map(|rate| RateReading { age: rate.age.saturating_add(ago), ..rate });
         let rate = rate.filter(|rate| rate.age < rate.window);
 
@@ -284,8 +263,8 @@ impl MergedSources {
 
         let failure = failure.map(|failure| SourceFailure { age: failure.age.saturating_add(ago), ..failure });
         merged.failure = SourceFailure::most_relevant(merged.failure.take().into_iter().chain(failure));
-        merged.blobs = merged.blobs.max(blobs.and_then(|pause| pause.after(ago)));
-        merged.manifests = merged.manifests.max(manifests.and_then(|pause| pause.after(ago)));
+        let token_pause = token_pause.filter(|pause| *pause > ago).map(|pause| pause - ago);
+        merged.token_pause = merged.token_pause.max(token_pause);
     }
 
     /// Returns the merged status of each upstream registry, except those that have nothing left to report.
@@ -306,15 +285,11 @@ mod tests {
         }
     }
 
-    fn pause(seconds: u64) -> RetryAfter {
-        RetryAfter { left: Duration::from_secs(seconds), status: 429 }
-    }
-
-    fn status(remaining: u64, age: u64, manifests: Option<u64>) -> SourceStatus {
+    fn status(remaining: u64, age: u64, pause: Option<u64>) -> SourceStatus {
         let window = Duration::from_secs(60);
         let rate = RateReading { limit: None, remaining, window, age: Duration::from_secs(age) };
-        let manifests = manifests.map(pause);
-        SourceStatus { rate: Some(rate), manifests, ..SourceStatus::new(GroupId(1), source()) }
+        let token_pause = pause.map(Duration::from_secs);
+        SourceStatus { rate: Some(rate), token_pause, ..SourceStatus::new(GroupId(1), source()) }
     }
 
     #[test]
@@ -326,7 +301,7 @@ mod tests {
         let sources = merged.into_circuits();
         let [source] = &sources[..] else { panic!("expected one source, got {sources:?}") };
         assert_eq!(source.rate.as_ref().map(|rate| (rate.remaining, rate.age.as_secs())), Some((7, 4)));
-        assert_eq!((source.manifests, source.blobs), (Some(pause(3)), None));
+        assert_eq!(source.token_pause, Some(Duration::from_secs(3)));
     }
 
     #[test]

@@ -9,9 +9,7 @@ use crate::configuration::cleanup_policy::CleanupSettings;
 use crate::configuration::identity_provider::ProviderSettings;
 use crate::configuration::upstream::SourceId;
 use crate::metadata::command::UpdateCleanupPolicy;
-use crate::metadata::fleet::{
-    FleetMember, OutdatedSecretUse, RateReading, Registration, RetryAfter, SourceFailure, SourceStatus,
-};
+use crate::metadata::fleet::{FleetMember, OutdatedSecretUse, RateReading, Registration, SourceFailure, SourceStatus};
 use crate::metadata::query::EntryCounts;
 use crate::metadata::row::Children;
 use crate::pb::meta::v1 as pb;
@@ -62,16 +60,15 @@ reshaped! {
         last_report_ago: last_report_ago_ms
     }] = FleetMember { session, opened_at, report, gateway, region, address, version, last_report_ago_ms },
     [SourceStatus {
-        group, counted, rate, blobs, manifests, failure,
+        group, counted, rate, token_pause: token_pause_ms, failure,
         source: SourceId { base, credential },
         signed_in: signed_in_ms,
         recovered: recovered_ms
-    }] = SourceStatus { group, counted, rate, blobs, manifests, failure, base, credential, signed_in_ms, recovered_ms },
+    }] = SourceStatus { group, counted, rate, token_pause_ms, failure, base, credential, signed_in_ms, recovered_ms },
     [SourceFailure { gateway, age: age_ms, cause, detail, refuses_credentials, renewal_failed, delays_revalidations }] =
         SourceFailure { gateway, age_ms, cause, detail, refuses_credentials, renewal_failed, delays_revalidations },
     [RateReading { limit, remaining, window: window_ms, age: age_ms }] =
         RateReading { limit, remaining, window_ms, age_ms },
-    [RetryAfter { left: left_ms, status }] = RetryAfter { left_ms, status },
     [OutdatedSecretUse { token, name, group, generation, was_refused, age: age_ms }] =
         OutdatedSecretUse { token, name, group, generation, was_refused, age_ms },
 

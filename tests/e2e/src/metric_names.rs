@@ -184,7 +184,7 @@ fn pull(sandbox: &Sandbox, image: &Image) {
     }
 }
 
-/// Causes the series that need an event: a token that expires, a download, a rate budget, an open circuit breaker.
+/// Causes the series that need an event: a token that expires, a download, a rate budget, a failing upstream.
 async fn use_gateway(sandbox: &Sandbox, gateway: &Roadstead, upstream: &Upstream, image: &Image) {
     sandbox.set("ROADSTEAD_TOKEN", ADMIN_TOKEN);
     sandbox.run(&format!("roadstead token create ci --role reader --expires-in 90d --url {}", gateway.url));

@@ -139,7 +139,7 @@ struct DiagnosisFixture {
     sandbox: Sandbox,
 }
 
-/// Each case has its own upstream and registry, so that no circuit breaker affects another one.
+/// Each case has its own upstream and registry, so that no failure affects another one.
 struct Case {
     upstream: Upstream,
     image: Image,

@@ -72,7 +72,24 @@ impl Requester {
 /// limit admits any one of them. So a client with many queued requests does not delay others that need the same
 /// content.
 #[derive(Debug, Clone)]
-pub struct Requesters(Arc<watch::Sender<Vec<Requester>>>);
+pub struct Requesters(Arc<watch::Sender<Crowd>>);
+
+#[derive(Debug)]
+struct Crowd {
+    clients: Vec<Requester>,
+    /// The requests that have asked for the work, and how many of them no longer wait for it.
+    joined: u64,
+    left: u64,
+}
+
+/// A request's wait for shared work. Dropping it ends the wait.
+pub(crate) struct Waiting(pub(crate) Requesters);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.0.send_modify(|crowd| crowd.left += 1);
+    }
+}
 
 /// The maximum number of clients that queue for a concurrency slot on behalf of one shared piece of work, such as a
 /// download. More are not needed, because the work starts as soon as any one of them gets a slot.
@@ -80,22 +97,38 @@ const REQUESTERS_MAX: usize = 64;
 
 impl Requesters {
     pub fn new(first: Requester) -> Self {
-        Self(Arc::new(watch::Sender::new(vec![first])))
+        Self(Arc::new(watch::Sender::new(Crowd { clients: vec![first], joined: 1, left: 0 })))
     }
 
     /// The client that started the work. The returned copy holds no concurrency slots.
     pub fn initiator(&self) -> Requester {
-        self.0.borrow()[0].key()
+        self.0.borrow().clients[0].key()
     }
 
     pub fn add(&self, requester: &Requester) {
-        self.0.send_if_modified(|requesters| {
-            let is_new = requesters.len() < REQUESTERS_MAX && !requesters.contains(requester);
-            if is_new {
-                requesters.push(requester.clone());
+        self.0.send_modify(|Crowd { clients, joined, .. }| {
+            *joined += 1;
+            if clients.len() < REQUESTERS_MAX && !clients.contains(requester) {
+                clients.push(requester.clone());
             }
-            is_new
         });
+    }
+
+    /// Completes when another request joins the work.
+    pub async fn joined(&self) {
+        let before = self.0.borrow().joined;
+        drop(self.0.subscribe().wait_for(|crowd| crowd.joined > before).await);
+    }
+
+    /// Whether no request waits for the work any more. Only a [single flight](crate::single_flight) keeps track of that.
+    pub fn have_left(&self) -> bool {
+        let crowd = self.0.borrow();
+        crowd.left == crowd.joined
+    }
+
+    /// Completes when [`Self::have_left`] is true.
+    pub async fn all_left(&self) {
+        drop(self.0.subscribe().wait_for(|crowd| crowd.left == crowd.joined).await);
     }
 
     /// Calls `take` for each waiting client to acquire a concurrency slot, and returns the first slot that is granted.
@@ -105,7 +138,7 @@ impl Requesters {
         let mut queued = 0;
         let mut slots = FuturesUnordered::new();
         loop {
-            let new = requesters.borrow_and_update()[queued..].to_vec();
+            let new = requesters.borrow_and_update().clients[queued..].to_vec();
             queued += new.len();
             slots.extend(new.into_iter().map(&take));
 

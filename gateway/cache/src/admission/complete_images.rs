@@ -1,5 +1,6 @@
 //! Finds the earlier images of a tag that serve its clients better than the one that it has moved to, while the rest of
-//! that one cannot be downloaded.
+//! that one cannot be downloaded. That is so while the tag cannot be confirmed, the pull limit is used up, or a part of the
+//! image has failed its last download. Each pull tries such a part again. The failures of other images are no reason.
 //!
 //! A request for a tag does not say which platform the client will pull. The image is therefore judged for all
 //! [platforms in use](crate::platforms).
@@ -7,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use roadstead_access::authorization::Permit;
 use roadstead_api::Platform;
 use roadstead_base::headers::cache_status::CacheStatus;
@@ -14,18 +16,22 @@ use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::oci::manifest::IndexEntry;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamView;
-use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::cache::entry::{ContentKind, EntryRef};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
-use roadstead_upstream::health::source::Circuit;
+use roadstead_upstream::FAILING_WAIT;
+use roadstead_upstream::requests::pacing::FAILURE_REUSED_FOR;
+use tokio::time::timeout;
 
+use crate::fetch::blobs::Blobs;
 use crate::fetch::manifests::{Manifest, Manifests};
+use crate::metadata_cache::FailedPart;
 use crate::platforms::{Stored, StoredImages, UsedPlatform, platform_of};
-use crate::resolve::Resolved;
+use crate::resolve::{Resolved, Resolver};
 
 /// How long a result is reused. A download can still complete an image while its upstream is only slow.
 const REUSED_FOR: Duration = Duration::from_secs(2);
@@ -38,7 +44,9 @@ const FIRST_SEARCH_MAX: Duration = Duration::from_secs(10);
 type Key = (GroupId, EntryRef, Digest);
 
 pub(super) struct CompleteImages {
+    resolver: Arc<Resolver>,
     manifests: Arc<Manifests>,
+    blobs: Arc<Blobs>,
     /// How long a pull waits for a search before it uses the previous result.
     patience: Duration,
     known: TtlCache<Key, Vec<Digest>>,
@@ -55,31 +63,78 @@ struct Coverage {
 }
 
 impl CompleteImages {
-    pub(super) fn new(manifests: Arc<Manifests>, patience: Duration) -> Self {
+    pub(super) fn new(resolver: Arc<Resolver>, blobs: Arc<Blobs>, patience: Duration) -> Self {
+        let manifests = resolver.manifests();
         let known = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&manifests.clock));
-        Self { manifests, patience, known, running: SingleFlight::default() }
+        Self { resolver, manifests, blobs, patience, known, running: SingleFlight::default() }
     }
 
-    /// If an earlier image of the tag may have to replace `current`, returns the status of such a response.
-    pub(super) fn outage(&self, permit: &Permit, current: &Resolved) -> Option<CacheStatus> {
-        if current.history.as_ref()?.len() < 2 {
-            return None;
-        }
+    /// Whether an earlier image of the tag may have to replace `current`. This reads only memory.
+    pub(super) fn may_fall_back(&self, permit: &Permit, current: &Resolved) -> bool {
+        let Manifests { client, metadata, .. } = &*self.manifests;
+        let has_trouble = |view: &Arc<UpstreamView>| {
+            client.is_rate_budget_used_up(view) || !metadata.failures.failed_parts(view, permit.repository()).is_empty()
+        };
+        current.history.as_ref().is_some_and(|history| history.len() > 1)
+            && (current.status.is_outage() || permit.registry().upstream(current.upstream).is_some_and(has_trouble))
+    }
+
+    /// If `current` cannot be downloaded, returns the status of a response with an earlier image.
+    pub(super) async fn outage(&self, permit: &Permit, current: &Resolved) -> Option<CacheStatus> {
         if current.status.is_outage() {
             return Some(current.status);
         }
 
-        let reason = self.download_failure(permit, permit.registry().upstream(current.upstream)?)?;
+        let view = permit.registry().upstream(current.upstream)?;
+        let reason = if self.manifests.client.is_rate_budget_used_up(view) {
+            "rate_limited"
+        } else {
+            let permit = &permit.at(view);
+            let parts = self.failed_parts(permit, view, &current.manifest).await;
+            let retries = parts.iter().map(async |part| (part, self.has_recovered(permit, view, part).await));
+            let (part, _) = join_all(retries).await.into_iter().find(|(_, has_recovered)| !has_recovered)?;
+            part.error.reason()
+        };
         Some(CacheStatus::Stale { reason, by: Duration::ZERO })
     }
 
-    /// Why an image cannot be downloaded, even if the upstream still answers for its tag.
-    pub(super) fn download_failure(&self, permit: &Permit, view: &UpstreamView) -> Option<&'static str> {
-        let client = &self.manifests.client;
-        match client.failure(view, Circuit::Blobs, permit.repository()) {
-            Some(fault) => Some(fault.reason()),
-            None => client.is_rate_budget_used_up(view).then_some("rate_limited"),
+    /// The parts of `image` whose last download has failed.
+    pub(super) async fn failed_parts(
+        &self,
+        permit: &Permit,
+        view: &Arc<UpstreamView>,
+        image: &Manifest,
+    ) -> Vec<FailedPart> {
+        let mut failed = self.manifests.metadata.failures.failed_parts(view, permit.repository());
+        if !failed.is_empty() {
+            let parts = StoredImages { manifests: &self.manifests, permit, view }.parts(image).await;
+            failed.retain(|part| parts.contains(&part.digest));
         }
+        failed
+    }
+
+    /// Tries a failed part again, and waits a second for its first byte. The download goes on after that.
+    async fn has_recovered(&self, permit: &Permit, view: &UpstreamView, part: &FailedPart) -> bool {
+        if self.manifests.clock.monotonic().since(part.at) < FAILURE_REUSED_FOR {
+            return false;
+        }
+
+        let retry = async {
+            if part.kind == ContentKind::Manifest {
+                return self.resolver.manifest(permit, &Reference::Digest(part.digest)).await.is_ok();
+            }
+            match self.blobs.find(permit, &part.digest, &[]).await {
+                // Only the last byte shows whether damage has been repaired.
+                Ok(source) if part.error.is_damage_anywhere() => self.blobs.until_stored(source, drop).await,
+                source => source.is_ok(),
+            }
+        };
+
+        let has_recovered = timeout(FAILING_WAIT, retry).await == Ok(true);
+        if has_recovered {
+            self.manifests.metadata.failures.forget_part(view, permit.repository(), part.digest);
+        }
+        has_recovered
     }
 
     /// The earlier images of `tag` that are stored for more clients than `current` is, the best one first.
@@ -114,7 +169,7 @@ impl CompleteImages {
 
         let previous = self.known.last(&key).map(|last| last.answer);
         let patience = if previous.is_some() { self.patience } else { FIRST_SEARCH_MAX };
-        match tokio::time::timeout(patience, self.running.run(key, search)).await {
+        match timeout(patience, self.running.run(key, search)).await {
             Ok(Ok((better, _))) => better,
             _ => previous.unwrap_or_default(),
         }

@@ -19,6 +19,7 @@ use roadstead_upstream::error::{MissKind, UpstreamAnswer};
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::request_kind::Purpose;
 use roadstead_upstream::requests::manifest_requests;
+use roadstead_upstream::requests::pacing::FAILURE_REUSED_FOR;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -71,6 +72,7 @@ impl Confirmations {
         digest: Digest,
     ) -> bool {
         let key = key(permit, view, tag, digest);
+        let is_failing = self.manifests.client.keeps_failing(view, permit.repository());
         let (this, permit, view, asked) = (Arc::clone(self), permit.clone(), Arc::clone(view), key.clone());
         let ask = move || async move {
             let answer = this.ask(&permit, &view, asked.1.reference.tag(), digest).await;
@@ -80,10 +82,15 @@ impl Confirmations {
             answer
         };
 
-        let pause = match timeout(self.patience, self.running.run(key.clone(), ask)).await {
-            Ok(Ok((Answer::Confirmed, _))) => return true,
-            Ok(Ok((Answer::Deleted, _))) => DELETED_PAUSE,
-            _ => limits::NOT_HERE_TTL,
+        let answer = tokio::select! {
+            biased;
+            answer = timeout(self.patience, self.running.run(key.clone(), ask)) => answer.ok(),
+            () = is_failing => None,
+        };
+        let pause = match answer {
+            Some(Ok((Answer::Confirmed, _))) => return true,
+            Some(Ok((Answer::Deleted, _))) => DELETED_PAUSE,
+            _ => FAILURE_REUSED_FOR,
         };
         self.unconfirmed.insert(key, (), pause);
         false

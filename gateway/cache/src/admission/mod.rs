@@ -39,6 +39,7 @@ use self::inquiry::{Inquiry, Mode};
 use self::predecessor::Predecessors;
 use self::revalidation::Revalidations;
 use self::shared_history::SharedHistories;
+use crate::fetch::blobs::Blobs;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifests;
 use crate::resolve::{ResolveResult, Resolved, Resolver, ServeError};
@@ -116,7 +117,7 @@ pub fn is_protected_by(rules: &ImageRules, tag: &Tag, history: &TagHistory) -> b
 
 impl Admission {
     /// `patience` is how long a pull waits for an answer that it can do without.
-    pub fn new(resolver: Arc<Resolver>, meta: Arc<dyn MetaStore>, patience: Duration) -> Self {
+    pub fn new(resolver: Arc<Resolver>, blobs: Arc<Blobs>, meta: Arc<dyn MetaStore>, patience: Duration) -> Self {
         let manifests = resolver.manifests();
         let Manifests { metadata, clock, .. } = &*manifests;
         Self {
@@ -126,7 +127,7 @@ impl Admission {
             confirmations: Arc::new(Confirmations::new(Arc::clone(&manifests), Arc::clone(&meta), patience)),
             checks: CheckRequests::new(meta, Arc::clone(clock), patience),
             revalidations: Revalidations::new(Arc::clone(&resolver), Arc::clone(clock), patience),
-            complete_images: CompleteImages::new(Arc::clone(&manifests), patience),
+            complete_images: CompleteImages::new(Arc::clone(&resolver), blobs, patience),
             resolved_tags: Cache::new(RESOLVED_TAGS_IN_MEMORY),
             resolver,
             manifests,
@@ -165,7 +166,7 @@ impl Admission {
         if candidate.tag().is_some() && candidate.denial_at(resolved.upstream).is_some() {
             return None;
         }
-        if self.complete_images.outage(permit, &resolved).is_some() {
+        if self.complete_images.may_fall_back(permit, &resolved) {
             return None;
         }
         Some(Served::new(resolved, &admitted, basis))
@@ -201,8 +202,10 @@ impl Admission {
 
         let served = result?;
         let permit = &served.previous.as_deref().unwrap_or(candidate).permit;
-        let Some(status) = self.complete_images.outage(permit, &served.resolved) else { return Ok(served) };
-        Ok(Box::pin(self.admit_complete_image(candidates, candidate, &served, status)).await.unwrap_or(served))
+        if !self.complete_images.may_fall_back(permit, &served.resolved) {
+            return Ok(served);
+        }
+        Ok(Box::pin(self.admit_complete_image(candidates, candidate, &served)).await.unwrap_or(served))
     }
 
     /// Notes that a worker downloads a manifest. A program that is given an index and pulls one of its images
@@ -229,13 +232,11 @@ impl Admission {
     }
 
     /// In an outage, finds an earlier image of the tag that the rules admit, if `served` is not stored completely.
-    /// `status` is that of a response with such an image.
     async fn admit_complete_image(
         &self,
         candidates: &Candidates,
         candidate: &Candidate,
         served: &Served,
-        status: CacheStatus,
     ) -> Option<Served> {
         let (candidate, mode) = match served.previous.as_deref() {
             Some(previous) => (previous, Mode::Predecessor),
@@ -243,7 +244,13 @@ impl Admission {
         };
         let tag = candidate.tag().filter(|tag| tag.subject().is_none())?;
 
-        for digest in self.complete_images.better_than(&candidate.permit, tag, &served.resolved).await {
+        let better = self.complete_images.better_than(&candidate.permit, tag, &served.resolved).await;
+        if better.is_empty() {
+            return None;
+        }
+
+        let status = self.complete_images.outage(&candidate.permit, &served.resolved).await?;
+        for digest in better {
             let mut inquiry =
                 self.inquire(candidates, candidate, Resolved { status, ..served.resolved.clone() }, mode).ok()?;
             inquiry.consider_only(digest);
@@ -254,11 +261,13 @@ impl Admission {
         None
     }
 
-    /// Whether `upstream` cannot deliver new images now, even if it answers for their tags. Pulls are then served as in
+    /// Whether `upstream` cannot deliver the rest of `image`, even if it answers for its tag. Pulls are then served as in
     /// an outage.
-    pub fn cannot_download(&self, permit: &Permit, upstream: UpstreamId) -> bool {
-        let view = permit.registry().upstream(upstream);
-        view.is_some_and(|view| self.complete_images.download_failure(permit, view).is_some())
+    pub async fn cannot_download(&self, permit: &Permit, upstream: UpstreamId, image: &Digest) -> bool {
+        let Some(view) = permit.registry().upstream(upstream) else { return false };
+        let Some(image) = self.manifests.cached(permit, view, image).await else { return false };
+        self.manifests.client.is_rate_budget_used_up(view)
+            || !self.complete_images.failed_parts(permit, view, &image).await.is_empty()
     }
 
     /// The image that a pull would get in an outage in place of `served`, which a [preview](Self::preview) has selected.

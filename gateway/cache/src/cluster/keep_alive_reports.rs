@@ -1,5 +1,5 @@
 //! The status reports that gateways exchange through the raft leader with each keep-alive. A report contains the
-//! gateway's load and what it knows about upstreams: circuit breaker states, successful sign-ins, current failures, and
+//! gateway's load and what it knows about upstreams: rate limits, successful sign-ins, current failures, and
 //! deleted images. It also names the tokens whose outdated secrets clients have presented.
 //!
 //! No pull waits for these reports. Without them, each gateway relies on its own observations.
@@ -9,12 +9,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use roadstead_access::authentication::outdated_secrets::OutdatedSecrets;
 use roadstead_base::metrics::Running;
 use roadstead_metadata::configuration_watch::Snapshots;
-use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::metadata::fleet::{Fleet, Report};
 use roadstead_proto::time::Monotonic;
@@ -25,22 +23,13 @@ use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::jitter::jitter;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::CacheMetrics;
 use crate::stored_objects::StoredObjects;
 
-/// If an upstream tells one gateway to back off, the other gateways back off too, for at least this much longer. The
-/// first gateway thus retries alone. This time covers two keep-alives, which is enough for the result of that retry to
-/// reach the others.
-const BREAKER_STAGGER: Duration = Duration::from_secs(2);
-/// After an upstream has asked for a pause, each gateway waits for a different extra time of up to this length, so that
-/// they do not all retry at once. Ten gateways then send about three retries a second.
-const BREAKER_STAGGER_SPREAD: Duration = Duration::from_secs(3);
-
 /// Builds this gateway's status report for each keep-alive, and applies the other gateways' reports from the response.
 pub struct FleetReporter {
-    /// The client for upstreams. The states of its circuit breakers are exchanged with the other gateways.
+    /// The client for upstreams. What it knows of their rate limits is exchanged with the other gateways.
     pub client: Arc<UpstreamClient>,
     pub metadata: Arc<MetadataCache>,
     /// The metrics from which this gateway's current load is reported.
@@ -117,32 +106,5 @@ impl FleetReporter {
     /// Records that a keep-alive got no response.
     pub(crate) fn record_no_response(&self) {
         self.metrics.fleet_present.set(0);
-    }
-}
-
-/// If an upstream asks one gateway to pause, the other gateways pause for longer. Returns that extra time for
-/// `gateway`: [`BREAKER_STAGGER`] plus a part of [`BREAKER_STAGGER_SPREAD`] that is derived from its id.
-pub fn stagger(gateway: &GatewayId) -> Duration {
-    BREAKER_STAGGER + BREAKER_STAGGER_SPREAD * jitter(gateway) / 1000
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_offsets_of_a_fleet_are_spread_evenly() {
-        let shares: Vec<_> = (0..1000).map(|n| stagger(&GatewayId(format!("gateway-{n}")))).collect();
-        let tenth = BREAKER_STAGGER_SPREAD / 10;
-        for n in 0..10 {
-            let from = BREAKER_STAGGER + tenth * n;
-            let count = shares.iter().filter(|share| (from..from + tenth).contains(*share)).count();
-            assert!((60..140).contains(&count), "{count} of 1000 in tenth {n}");
-        }
-        assert_eq!(
-            stagger(&GatewayId("a".into())),
-            stagger(&GatewayId("a".into())),
-            "a gateway always has the same offset"
-        );
     }
 }

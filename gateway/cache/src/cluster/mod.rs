@@ -2,6 +2,5 @@
 //! gateways, and checks its clock.
 
 pub mod clock_check;
-pub(crate) mod jitter;
 pub mod keep_alive_reports;
 pub mod session;

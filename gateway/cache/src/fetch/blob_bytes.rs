@@ -125,7 +125,8 @@ impl DownloadRead {
     /// another source may send the rest.
     pub(super) fn can_be_continued_after(&self, failure: &BodyFailure) -> bool {
         let is_damage = matches!(failure, BodyFailure::Download(error) if error.is_damage());
-        !is_damage && self.download.damage().is_none() && !self.download.is_foreign_to(&self.target)
+        let is_damaged = self.download.error().is_some_and(|error| error.is_damage_anywhere());
+        !is_damage && !is_damaged && !self.download.is_foreign_to(&self.target)
     }
 
     /// Whether the client's own repository may still deliver the blob after `failure`.

@@ -12,7 +12,7 @@ use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::trace::{self, Span, SpanKind};
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::health::source::Circuit;
+use roadstead_upstream::health::account::Circuit;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::info;
@@ -69,12 +69,14 @@ struct DownloadGuard {
 
 impl Drop for DownloadGuard {
     fn drop(&mut self) {
-        if self.download.has_no_bytes() && !self.download.is_refused() {
-            self.downloads.metadata.failures.download_failed(self.download.target.entry());
+        let Self { download, downloads } = &*self;
+        let (failures, target) = (&downloads.metadata.failures, &download.target);
+        let error = download.error();
+        if download.has_no_bytes() && error.as_ref().is_none_or(|error| error.denial().is_none()) {
+            failures.download_failed(target.entry());
         }
-        if let Some(cause) = self.download.damage() {
-            let target = &self.download.target;
-            self.downloads.metadata.failures.download_damaged(&target.view, target.entry(), cause);
+        if download.has_ended() && !download.is_foreign_to(target) {
+            downloads.metadata.note_download(&target.view, &target.repository, target.digest, error.as_ref());
         }
 
         self.downloads.remove(&self.download);
@@ -172,8 +174,8 @@ impl RunningDownloads {
     /// Joins the running download of the blob `target`, or starts one. If a client joins a prefetch, the prefetch
     /// becomes a normal download.
     ///
-    /// `has_copy` is true if another region stores the blob. The download then starts even if the upstream's circuit
-    /// breaker is open. `unreadable` is set if the blob's stored copy is missing or damaged, and identifies that copy
+    /// `has_copy` is true if another region stores the blob. The download then starts even if the upstream has asked
+    /// for a pause. `unreadable` is set if the blob's stored copy is missing or damaged, and identifies that copy
     /// so that the download can replace it.
     pub(super) fn join_or_start(
         self: &Arc<Self>,
@@ -211,13 +213,8 @@ impl RunningDownloads {
                 return Ok(JoinedDownload { download: Arc::clone(download), reader, is_first: false });
             }
 
-            if !has_copy
-                && let Some(fault) = self.client.open_fault(view, Circuit::Blobs, &target.repository, &target.requester)
-            {
-                return Err(upstream_fault(view, fault));
-            }
-            if !has_copy && let Some(fault) = self.metadata.failures.repeated_damage(view, &target.entry()) {
-                trace::step(|| fault.step(&view.upstream.settings.name));
+            if !has_copy && let Some(fault) = self.client.pause(view, Circuit::Blobs, &target.repository) {
+                self.client.note_not_sent(view, Circuit::Blobs, &target.requester, &fault);
                 return Err(upstream_fault(view, fault));
             }
 

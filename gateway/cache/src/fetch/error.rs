@@ -205,7 +205,6 @@ impl FetchError {
     /// large, not a manifest at all, or of schema 1. A publisher can cause this.
     pub(crate) fn source_of_unusable_manifest(&self) -> Option<&str> {
         let Self::Upstream { upstream, fault } = self else { return None };
-        let fault = if let UpstreamFault::Paused { fault, .. } = fault { fault } else { fault };
         let is_unusable = match fault {
             UpstreamFault::BadAnswer(_) | UpstreamFault::Damaged(_) => true,
             UpstreamFault::Denied(denial) => denial.status == http::StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -247,11 +246,6 @@ impl FetchError {
         }
     }
 
-    /// Whether other requests for the same content would get the same answer now.
-    pub(crate) fn applies_to_others(&self) -> bool {
-        !matches!(self, Self::Upstream { fault, .. } if !fault.applies_to_others())
-    }
-
     /// Whether an upstream caused the error, and not this gateway.
     pub fn is_upstreams(&self) -> bool {
         match self {
@@ -263,6 +257,11 @@ impl FetchError {
     /// Whether downloaded bytes do not match the digest or the size.
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Corrupt(_) | Self::TooLarge(_) | Self::SizeChanged { .. })
+    }
+
+    /// Like [`Self::is_damage`], but also if another gateway has found the damage.
+    pub(crate) fn is_damage_anywhere(&self) -> bool {
+        self.is_damage() || matches!(self, Self::Upstream { fault: UpstreamFault::Damaged(_), .. })
     }
 
     /// The label of a failed download, for metrics and the audit log.

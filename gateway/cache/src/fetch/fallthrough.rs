@@ -11,8 +11,10 @@ use roadstead_proto::configuration::upstream::OnError;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::{limits, trace};
+use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
-use tokio::time::timeout;
+use roadstead_upstream::health::account::Circuit;
+use tokio::time::sleep;
 use tracing::warn;
 
 use crate::fetch::error::FetchError;
@@ -24,6 +26,7 @@ pub(crate) enum Wanted<'a> {
     TagList,
     /// All upstreams that have this digest have the same bytes.
     Digest {
+        circuit: Circuit,
         /// The upstreams that are known to have it, or to have a manifest that refers to it.
         suppliers: &'a [Arc<UpstreamView>],
     },
@@ -35,7 +38,11 @@ pub(crate) enum Wanted<'a> {
 /// it is sure to have the same content: because a digest names the content, or because the operator says so
 /// (`on_error = "next"`). If an upstream refuses the request, the search ends, because a later upstream might serve the
 /// forbidden content. A public registry never learns of a digest that may belong to a private image.
+///
+/// Where a failure would let the search go on, a failing upstream gets only a second. Its request keeps running, and is
+/// waited for if no later upstream has the content.
 pub(crate) async fn ask_in_order<'a, T, F>(
+    client: &UpstreamClient,
     permit: &Permit,
     wanted: Wanted<'a>,
     upstreams: &'a [Arc<UpstreamView>],
@@ -44,12 +51,13 @@ pub(crate) async fn ask_in_order<'a, T, F>(
 where
     F: Future<Output = Result<UpstreamAnswer<T>, FetchError>>,
 {
-    let (is_digest, suppliers) = match wanted {
-        Wanted::TagList => (false, &[][..]),
-        Wanted::Digest { suppliers } => (true, suppliers),
+    let (is_digest, circuit, suppliers) = match wanted {
+        Wanted::TagList => (false, Circuit::Manifests, &[][..]),
+        Wanted::Digest { circuit, suppliers } => (true, circuit, suppliers),
     };
 
     let mut skipped = None;
+    let mut passed = Vec::new();
     let mut may_have_it: Vec<_> = suppliers.iter().collect();
     for (position, view) in upstreams.iter().enumerate() {
         let is_supplier = suppliers.iter().any(|supplier| supplier.upstream.id == view.upstream.id);
@@ -59,28 +67,46 @@ where
             continue;
         }
 
-        let answer = ask(position, view);
-        let answer = if standing == Standing::Challenger {
-            let Ok(Ok(answer)) = timeout(limits::UPSTREAM_STALE_DEADLINE * 2, Box::pin(answer)).await else { continue };
-            Ok(answer)
-        } else {
-            answer.await
+        let is_challenger = standing == Standing::Challenger;
+        let may_be_passed = is_digest || view.upstream.settings.on_error == OnError::Next;
+        let has_next = position + 1 < upstreams.len();
+        let mut answer = Box::pin(ask(position, view));
+        let answered = tokio::select! {
+            biased;
+            answer = &mut answer => Some(answer),
+            () = client.until_failing(view, circuit, permit.repository()), if is_challenger || (may_be_passed && has_next) => None,
+            () = sleep(limits::UPSTREAM_STALE_DEADLINE * 2), if is_challenger => None,
         };
 
-        match answer {
-            Ok(UpstreamAnswer::Here(found)) => return Ok(found),
-            Ok(UpstreamAnswer::NotHere(miss)) => trace::step(|| miss.step(&view.upstream.settings.name)),
-            Err(error) if error.is_fault() && (is_digest || view.upstream.settings.on_error == OnError::Next) => {
+        match answered {
+            Some(Ok(UpstreamAnswer::Here(found))) => return Ok(found),
+            Some(Ok(UpstreamAnswer::NotHere(miss))) => trace::step(|| miss.step(&view.upstream.settings.name)),
+            _ if is_challenger => {}
+            None => {
+                passed.push(answer);
+                may_have_it.push(view);
+            }
+            Some(Err(error)) if error.is_fault() && may_be_passed => {
                 skipped.get_or_insert(error);
                 may_have_it.push(view);
             }
             // This upstream no longer has the content. If an earlier upstream failed, that failure is reported instead,
             // because the earlier upstream may still have it.
-            Err(error @ FetchError::Withdrawn { .. }) => return Err(skipped.unwrap_or(error)),
-            Err(error) => return Err(error),
+            Some(Err(error @ FetchError::Withdrawn { .. })) => {
+                skipped.get_or_insert(error);
+                break;
+            }
+            Some(Err(error)) => return Err(error),
         }
     }
 
+    for answer in passed {
+        match answer.await {
+            Ok(UpstreamAnswer::Here(found)) => return Ok(found),
+            Ok(UpstreamAnswer::NotHere(_)) => {}
+            Err(error) => skipped = Some(error),
+        }
+    }
     Err(skipped.unwrap_or(FetchError::NotFound))
 }
 

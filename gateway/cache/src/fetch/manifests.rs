@@ -33,7 +33,7 @@ use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
-use roadstead_upstream::health::source::Circuit;
+use roadstead_upstream::health::account::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::request_kind::Purpose;
 use roadstead_upstream::requests::list_requests::{self, LastReferrers};
@@ -250,11 +250,11 @@ impl Manifests {
         Some(manifest)
     }
 
-    /// Prepares a request to an upstream for a manifest. Fails at once if its requests for the repository are paused.
+    /// Prepares a request to an upstream for a manifest.
     ///
     /// This acquires a cluster-wide lease on `reference`, so that only one gateway sends the request. If another
     /// gateway holds the lease, this waits a limited time and then continues without the lease, because that gateway
-    /// may be stuck.
+    /// may be stuck. No lease is taken while the upstream is failing, so that its outage costs the nodes nothing.
     pub async fn request<'a>(
         &'a self,
         permit: &Permit,
@@ -262,12 +262,7 @@ impl Manifests {
         reference: Reference,
         deadline: &'a Deadline,
     ) -> Result<ManifestRequest<'a>, FetchError> {
-        if let Some(fault) =
-            self.client.open_fault(view, Circuit::Manifests, permit.repository(), &deadline.initiator())
-        {
-            return Err(upstream_fault(view, fault));
-        }
-
+        let is_failing = self.client.is_failing(view, Circuit::Manifests, permit.repository());
         let entry = permit.entry(view.upstream.id, reference);
         let key = LeaseKey::Manifest(entry.clone());
         let mut lease = None;
@@ -275,7 +270,7 @@ impl Manifests {
         let mut unreadable = None;
         let mut takeover_at = None;
 
-        while lease.is_none() && stored.is_none() && !self.session.is_unavailable() {
+        while !is_failing && lease.is_none() && stored.is_none() && !self.session.is_unavailable() {
             match self.session.acquire(key.clone(), entry.clone(), view.upstream.epoch, unreadable).await {
                 Ok(LeaseResponse::Held(held)) => lease = Some(held),
                 Ok(LeaseResponse::Stored(found)) => {
@@ -338,13 +333,13 @@ pub struct ManifestRequest<'a> {
     view: &'a Arc<UpstreamView>,
     entry: EntryRef,
     deadline: &'a Deadline,
-    /// The cluster-wide lease for this request. `None` if the metadata is unavailable, or if another request has held
-    /// the lease for too long. The upstream's answer is then written to the metadata later.
+    /// The cluster-wide lease for this request. `None` if the metadata is unavailable, the upstream is failing, or
+    /// another request has held the lease for too long. The upstream's answer is then written to the metadata later.
     lease: Option<HeldLease>,
     /// Set if another gateway stored the requested manifest while this one waited. The upstream is then not asked.
     stored: Option<Manifest>,
     /// [`Purpose::Probe`] if the gateway fetches the manifest on its own initiative, not for a client. A failure is
-    /// then not counted by the upstream's circuit breaker.
+    /// then not counted against the upstream.
     pub(crate) purpose: Purpose,
 }
 

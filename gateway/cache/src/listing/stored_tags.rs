@@ -66,7 +66,7 @@ impl Lister {
     }
 
     /// Empty if the metadata is unavailable.
-    async fn stored_tags(&self, permit: &Permit, view: &UpstreamView) -> Arc<[Tag]> {
+    pub(super) async fn stored_tags(&self, permit: &Permit, view: &UpstreamView) -> Arc<[Tag]> {
         let key = (view.upstream.id, view.upstream.epoch, permit.repository().clone());
         if let Some(tags) = self.stored.get(&key) {
             return tags;

@@ -20,10 +20,10 @@ use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::time::Monotonic;
 use roadstead_proto::{limits, trace};
-use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::list_requests;
+use roadstead_upstream::{FAILING_WAIT, UpstreamClient};
 
 use super::Lister;
 use crate::fetch::error::{FetchError, upstream_fault};
@@ -92,8 +92,9 @@ impl Lister {
     async fn upstream_tags(&self, permit: &Permit, part: ListPart) -> Result<TagsList, FetchError> {
         let repository = permit.repository();
         let upstreams = &permit.registry().upstreams;
-        ask_in_order(permit, Wanted::TagList, upstreams, |position, view| async move {
-            match self.tags.get_or_fetch(&self.client, permit, view, part).await? {
+        ask_in_order(&self.client, permit, Wanted::TagList, upstreams, |position, view| async move {
+            let has_stored_tags = async || !self.stored_tags(permit, view).await.is_empty();
+            match self.tags.get_or_fetch(&self.client, permit, view, part, has_stored_tags()).await? {
                 // An empty or outdated list does not show that the upstream has begun to serve the name.
                 (UpstreamAnswer::Here(tags), status)
                     if permit.standing(view.upstream.id) == Standing::Challenger
@@ -138,9 +139,6 @@ pub(super) fn sorted(mut tags: Vec<Tag>) -> Tags {
 /// Caches the tag lists of repositories, separately for each upstream.
 pub(super) struct ListCache {
     cached: TtlCache<ListKey, FetchedList>,
-    /// Recent failures to fetch a tag list. They are cached so that a client's rapid retries do not all reach the
-    /// upstream.
-    failures: TtlCache<(ListKey, CredentialId), FetchError>,
     clock: Arc<dyn Clock>,
     flights: SingleFlight<(ListKey, CredentialId), Result<UpstreamAnswer<Tags>, FetchError>>,
 }
@@ -158,14 +156,12 @@ impl ListCache {
         };
 
         let cached = TtlCache::weighed(LISTING_MEMORY, Arc::clone(&clock), weigh);
-        let failures = TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
-        Self { cached, failures, clock, flights: SingleFlight::default() }
+        Self { cached, clock, flights: SingleFlight::default() }
     }
 
     pub(super) fn forget(&self, purged: Option<UpstreamId>) {
         let is_purged = |(upstream, ..): &ListKey| purged.is_none_or(|purged| *upstream == purged);
         self.cached.remove_if(is_purged);
-        self.failures.remove_if(|(list, _)| is_purged(list));
     }
 
     /// Drops the cached answer for a repository if that answer is "not found".
@@ -175,13 +171,14 @@ impl ListCache {
         }
     }
 
-    /// The list of one upstream.
+    /// The list of one upstream. `has_stored_tags` says whether the caller can do without it in an outage.
     async fn get_or_fetch(
         &self,
         client: &Arc<UpstreamClient>,
         permit: &Permit,
         view: &Arc<UpstreamView>,
         part: ListPart,
+        has_stored_tags: impl Future<Output = bool>,
     ) -> Result<(UpstreamAnswer<Tags>, CacheStatus), FetchError> {
         let list = (view.upstream.id, view.upstream.epoch, permit.repository().clone());
         let key = (list.clone(), view.source.credential);
@@ -210,7 +207,6 @@ impl ListCache {
             let client = Arc::clone(client);
             let view = Arc::clone(view);
             let cached = self.cached.clone();
-            let failures = self.failures.clone();
             let list = list.clone();
             async move {
                 let (_, _, repository) = &list;
@@ -221,37 +217,31 @@ impl ListCache {
                         let fetched = FetchedList { answer: answer.clone(), credential, asked_at: now };
                         cached.insert(list, fetched, ttl(&view, answer));
                     }
-                    Err(error) if error.applies_to_others() => {
-                        if error.denial().is_some() {
-                            cached.remove(&list);
-                        }
-                        let ttl = error.retry_after().unwrap_or(Duration::MAX).min(limits::FAULT_TTL);
-                        failures.insert((list, credential), error.clone(), ttl);
-                    }
+                    Err(error) if error.denial().is_some() && !error.is_loop() => cached.remove(&list),
                     Err(_) => {}
                 }
                 answer
             }
         };
 
-        let error = match self.failures.get(&key) {
-            Some(error) => error,
-            // A request that can fall back to a stale list waits only until `UPSTREAM_STALE_DEADLINE`. The fetch
-            // continues in the background, so that a slow upstream can still refresh the list.
-            None => tokio::select! {
-                biased;
-                fetched = self.flights.run_for(permit.requester(), key.clone(), fetch) => match fetched {
-                    Ok((Ok(answer), FlightRole::Led)) => return Ok((answer, CacheStatus::Miss)),
-                    Ok((Ok(answer), _)) => return Ok((answer, CacheStatus::Collapsed)),
-                    Ok((Err(error), _)) => error,
-                    Err(_) => FetchError::Abandoned,
-                },
-                () = tokio::time::sleep(limits::UPSTREAM_STALE_DEADLINE), if stale().is_some() => {
-                    let error = upstream_fault(view, UpstreamFault::timeout(limits::UPSTREAM_STALE_DEADLINE));
-                    self.failures.insert(key.clone(), error.clone(), limits::FAULT_TTL);
-                    error
-                }
+        // The fetch continues when the request stops waiting, so that a slow upstream can still refresh the list.
+        let patience = limits::UPSTREAM_STALE_DEADLINE * 2;
+        let is_failing = async {
+            client.keeps_failing(view, permit.repository()).await;
+            if stale().is_none() && !has_stored_tags.await {
+                std::future::pending::<()>().await;
+            }
+        };
+        let error = tokio::select! {
+            biased;
+            fetched = self.flights.run_for(permit.requester(), key, fetch) => match fetched {
+                Ok((Ok(answer), FlightRole::Led)) => return Ok((answer, CacheStatus::Miss)),
+                Ok((Ok(answer), _)) => return Ok((answer, CacheStatus::Collapsed)),
+                Ok((Err(error), _)) => error,
+                Err(_) => FetchError::Abandoned,
             },
+            () = is_failing => upstream_fault(view, UpstreamFault::timeout(FAILING_WAIT)),
+            () = tokio::time::sleep(patience), if stale().is_some() => upstream_fault(view, UpstreamFault::timeout(patience)),
         };
 
         match stale() {

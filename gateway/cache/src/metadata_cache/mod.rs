@@ -33,13 +33,16 @@ use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::MissKind;
 
+pub(crate) use self::recent_failures::FailedPart;
 use self::recent_failures::RecentFailures;
 pub use self::recent_failures::RequestKey;
 pub use self::rows::{AccessibleContent, DigestLookup};
 use self::rows::{ContentKey, content_key};
 pub(crate) use self::sources::Proposed;
 use self::sources::SourceCache;
+pub(crate) use self::tags::Movement;
 pub use self::tags::{CachedTag, TagAnswers};
+use crate::fetch::error::FetchError;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_metadata::snapshot::UpstreamView;
 
@@ -325,6 +328,27 @@ impl MetadataCache {
     ) -> Result<Option<AccessibleContent>, MetaError> {
         let mut lookup = self.look_up_among(std::slice::from_ref(view), repository, digest, consistency).await?;
         Ok(lookup.known.pop().map(|(_, content)| content))
+    }
+
+    /// Notes how the download of a manifest or blob has ended, if that is a part of a cached image. An error that the
+    /// upstream has not caused changes nothing.
+    pub(crate) fn note_download(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        digest: Digest,
+        error: Option<&FetchError>,
+    ) {
+        let Some(error) = error.filter(|error| error.is_outage()) else {
+            return self.failures.forget_part(view, repository, digest);
+        };
+        if error.is_upstreams()
+            && let Some(descriptor) = self.descriptor(view, repository, &digest)
+        {
+            let at = self.failures.clock.monotonic();
+            let part = FailedPart { digest, kind: descriptor.kind, error: error.clone(), at };
+            self.failures.part_failed(view, repository, part);
+        }
     }
 
     /// Looks in memory for the descriptor of `digest`, as found in a manifest of this upstream and repository.

@@ -13,18 +13,22 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::CredentialId;
 use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::time::{Monotonic, Timestamp};
-use roadstead_upstream::error::{UpstreamFault, UpstreamMiss};
+use roadstead_upstream::error::UpstreamMiss;
+
+use crate::fetch::error::FetchError;
 
 /// After a blob download from one upstream has failed, other upstreams are asked first for this long. This is longer
 /// than clients keep retrying.
 const FAILED_DOWNLOAD_TTL: Duration = Duration::from_mins(10);
 
-/// If a blob arrives damaged, it is not downloaded again for a while. These are the pauses after the first, second and
-/// further failures. The first pause is zero, because a single failure may be a transmission error.
-const DAMAGE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(5), Duration::from_secs(30)];
+/// How long a failed part of an image is remembered if nobody tries it again.
+const FAILED_PART_TTL: Duration = Duration::from_hours(24);
+/// Most failed parts that are remembered for a repository. One is enough for each image.
+const FAILED_PARTS_MAX: usize = 64;
 
 /// When a gateway finds that an upstream has deleted an image, it repeats the news in its keep-alive messages for this
 /// long. This is longer than a change of the raft leader takes.
@@ -56,6 +60,15 @@ impl RequestKey {
     }
 }
 
+/// A manifest or blob of an image that its upstream has failed to deliver.
+#[derive(Debug, Clone)]
+pub(crate) struct FailedPart {
+    pub(crate) digest: Digest,
+    pub(crate) kind: ContentKind,
+    pub(crate) error: FetchError,
+    pub(crate) at: Monotonic,
+}
+
 /// Remembers which upstreams recently did not have a manifest or blob.
 pub struct RecentFailures {
     pub(super) entries: TtlCache<RequestKey, ((Epoch, CredentialId), UpstreamMiss)>,
@@ -70,12 +83,10 @@ pub struct RecentFailures {
     downloads: TtlCache<EntryRef, Monotonic>,
     /// Blobs whose clients have recently left another repository's download.
     left_downloads: TtlCache<EntryRef, ()>,
-    /// Blobs that recently arrived with a wrong digest or size. Such a blob is not downloaded again until a pause has
-    /// passed. The value holds the length of the pause (as an index into `DAMAGE_PAUSES`), its start, and the error
-    /// message.
-    damaged: TtlCache<(EntryRef, Epoch), (usize, Monotonic, String)>,
+    /// The parts of cached images whose last download has failed, the latest first.
+    parts: TtlCache<(UpstreamId, RepositoryName), Arc<Mutex<Vec<FailedPart>>>>,
     silent_objects: TtlCache<ObjectKey, ()>,
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 /// Identifies the address and credentials of an upstream. A remembered response applies only while this value stays the
@@ -92,7 +103,7 @@ impl RecentFailures {
             reported: Mutex::default(),
             has_deleted_images: AtomicBool::new(false),
             silent_objects: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
-            damaged: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            parts: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             left_downloads: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             downloads: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             clock,
@@ -120,21 +131,25 @@ impl RecentFailures {
         self.left_downloads.get(blob).is_some()
     }
 
-    /// Remembers that a blob has arrived damaged.
-    pub fn download_damaged(&self, view: &UpstreamView, blob: EntryRef, cause: String) {
-        let key = (blob, view.upstream.epoch);
-        let pause = match self.damaged.get(&key) {
-            Some((previous, ..)) => (previous + 1).min(DAMAGE_PAUSES.len() - 1),
-            None => 0,
-        };
-        self.damaged.insert(key, (pause, self.clock.monotonic(), cause), FAILED_DOWNLOAD_TTL);
+    pub(super) fn part_failed(&self, view: &UpstreamView, repository: &RepositoryName, part: FailedPart) {
+        let key = (view.upstream.id, repository.clone());
+        let parts = self.parts.get(&key).unwrap_or_default();
+        self.parts.insert(key, Arc::clone(&parts), FAILED_PART_TTL);
+
+        let mut parts = parts.lock();
+        parts.retain(|other| other.digest != part.digest);
+        parts.insert(0, part);
+        parts.truncate(FAILED_PARTS_MAX);
     }
 
-    /// The error to return instead of downloading a blob that has repeatedly arrived with a wrong digest. `None` once
-    /// the pause after the last such download is over.
-    pub fn repeated_damage(&self, view: &UpstreamView, blob: &EntryRef) -> Option<UpstreamFault> {
-        let (pause, at, cause) = self.damaged.get(&(blob.clone(), view.upstream.epoch))?;
-        (self.clock.monotonic().since(at) < DAMAGE_PAUSES[pause]).then_some(UpstreamFault::Damaged(cause))
+    pub(crate) fn forget_part(&self, view: &UpstreamView, repository: &RepositoryName, digest: Digest) {
+        if let Some(parts) = self.parts.get(&(view.upstream.id, repository.clone())) {
+            parts.lock().retain(|part| part.digest != digest);
+        }
+    }
+
+    pub(crate) fn failed_parts(&self, view: &UpstreamView, repository: &RepositoryName) -> Vec<FailedPart> {
+        self.parts.get(&(view.upstream.id, repository.clone())).map(|parts| parts.lock().clone()).unwrap_or_default()
     }
 
     /// Notes that a read of an object has failed after `took`. An object whose read timed out is avoided for a while.

@@ -17,12 +17,24 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::tag_history::{SeenDigest, first_image};
 use roadstead_proto::time::Timestamp;
 
+use crate::fetch::error::FetchError;
+
 /// A shared handle to the in-memory state of a tag at one upstream.
 ///
 /// When the cache is cleared, existing handles keep the old state and later requests get a new one. So an upstream
 /// response that was still in flight cannot put outdated data back into the cache.
 #[derive(Debug, Clone, Default)]
 pub struct CachedTag(Arc<RwLock<SharedTag>>);
+
+/// Whether the upstream has given a new answer for a tag that is not stored yet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Movement {
+    #[default]
+    None,
+    Moving,
+    /// The upstream has failed to deliver the new manifest.
+    Failed,
+}
 
 #[derive(Debug, Default)]
 struct SharedTag {
@@ -33,8 +45,7 @@ struct SharedTag {
     reconfirmed_at: Option<Timestamp>,
     /// See [`CachedTag::round`].
     round: Timestamp,
-    /// Whether the upstream has named a manifest that has not been fetched yet.
-    is_moving: bool,
+    movement: Movement,
     is_recorded: bool,
     /// Whether the metadata has answered for this tag, with or without an entry.
     is_read: bool,
@@ -119,13 +130,26 @@ impl CachedTag {
         shared.round
     }
 
-    /// Whether the upstream has said that the tag has moved, to a manifest that has not been fetched yet.
-    pub(crate) fn has_moved(&self) -> bool {
-        self.0.read().is_moving
+    pub(crate) fn movement(&self) -> Movement {
+        self.0.read().movement
     }
 
-    pub(crate) fn set_moving(&self, is_moving: bool) {
-        self.0.write().is_moving = is_moving;
+    /// Notes that the upstream has given a new answer.
+    pub(crate) fn begin_move(&self) {
+        let movement = &mut self.0.write().movement;
+        if *movement == Movement::None {
+            *movement = Movement::Moving;
+        }
+    }
+
+    /// Notes how a request for the tag has ended.
+    pub(crate) fn end_move(&self, error: Option<&FetchError>) {
+        let movement = &mut self.0.write().movement;
+        match error {
+            None => *movement = Movement::None,
+            Some(error) if error.is_upstreams() && *movement == Movement::Moving => *movement = Movement::Failed,
+            Some(_) => {}
+        }
     }
 
     pub(super) fn mark_read(&self) {

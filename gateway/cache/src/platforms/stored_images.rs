@@ -1,5 +1,6 @@
 //! Finds out whether an image is stored completely for the clients of a platform.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use roadstead_access::authorization::Permit;
@@ -48,6 +49,17 @@ impl StoredImages<'_> {
 
         entries.truncate(MANIFESTS_MAX);
         entries
+    }
+
+    /// The digests of the manifests and blobs that `image` consists of, as far as its manifests are stored.
+    pub(crate) async fn parts(&self, image: &Manifest) -> HashSet<Digest> {
+        let children = |manifest: &Manifest| manifest::children(&manifest.bytes).into_iter().map(|child| child.digest);
+        let mut parts: HashSet<_> = children(image).collect();
+        for entry in self.entries(image).await {
+            parts.insert(entry.digest);
+            parts.extend(self.manifest(entry.digest).await.iter().flat_map(children));
+        }
+        parts
     }
 
     /// Whether the manifests are stored that a client of `platform` requests for the image `digest`.

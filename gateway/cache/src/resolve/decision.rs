@@ -1,7 +1,7 @@
-//! Decides what a pull of a tag gets. [`decide`] is a pure function of the plan, of what each upstream has answered, of
-//! its health and of the time. [`tag`](super::tag) calls it in a loop, and sends the requests that it asks for.
+//! Decides what a pull of a tag gets. [`decide`] is a pure function of the plan, of what each upstream has answered, and
+//! of the time. [`tag`](super::tag) calls it in a loop, and sends the requests that it asks for.
 //!
-//! A stored image is served unconfirmed only if the upstream has failed for this pull, or is known to be failing.
+//! A stored image is served unconfirmed only if the upstream has failed for this pull, or has not answered it in time.
 
 use std::time::Duration;
 
@@ -31,7 +31,6 @@ pub(super) struct Step<'a> {
     pub(super) was_passed: bool,
     /// When that last happened, unless the registry or this upstream's answer has changed since.
     pub(super) passed_at: Option<Timestamp>,
-    pub(super) is_failing: bool,
     /// What the upstream has answered for this pull.
     pub(super) reply: Option<Reply>,
 }
@@ -53,14 +52,13 @@ pub(super) enum Decision {
     Fail { position: usize, error: FetchError },
 }
 
-/// How long a pull waits for an upstream. The request goes on in any case, and its answer is stored.
+/// How long a pull waits for an upstream. The request goes on in any case, and its answer is stored. Unless
+/// the wait is `Full`, an upstream that is failing gets only a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// The upstream is failing, and the pull can do without it.
-    None,
     /// Long enough for a request and its repeats. The pull can do without the answer.
     Brief,
-    /// Half of the time that a client has, so that the next upstream gets the rest.
+    /// Half of the time that a client has, so that the next upstream or the image of a deleted tag gets the rest.
     Half,
     Full,
 }
@@ -92,10 +90,6 @@ impl Step<'_> {
     fn yields_to_next(&self) -> bool {
         self.is_mirror()
             && matches!(self.stored, Stored::Image { is_recent: false } | Stored::Gone { is_recent: false, .. })
-    }
-
-    fn wait_with_fallback(&self) -> Wait {
-        if self.is_failing { Wait::None } else { Wait::Brief }
     }
 }
 
@@ -196,12 +190,12 @@ fn is_outranked(steps: &[Step<'_>], position: usize) -> bool {
 fn wait_for(steps: &[Step<'_>], position: usize, has_next: bool) -> Wait {
     let step = &steps[position];
     // A deleted tag comes back only if its upstream fails, and not if that is merely slow to repeat its answer.
-    let has_image =
-        stored_image(steps).is_some_and(|at| !matches!(steps[at].stored, Stored::Gone { is_served: false, .. }));
+    let stored = stored_image(steps);
+    let has_image = stored.is_some_and(|at| !matches!(steps[at].stored, Stored::Gone { is_served: false, .. }));
 
     if has_image || (step.is_dispensable() && has_next) {
-        step.wait_with_fallback()
-    } else if step.is_mirror() && has_next {
+        Wait::Brief
+    } else if stored.is_some() || (step.is_mirror() && has_next) {
         Wait::Half
     } else {
         Wait::Full
@@ -263,7 +257,7 @@ pub(super) fn decide_signature(steps: &[Step<'_>]) -> Decision {
         match (&step.reply, step.stored) {
             (None, Stored::Fresh) => return Decision::Serve { position, status: CacheStatus::Hit },
             (None, _) if has_answer || is_challenger => {
-                return Decision::Ask { position, wait: step.wait_with_fallback() };
+                return Decision::Ask { position, wait: Wait::Brief };
             }
             (None | Some(Reply::Moved), _) => return Decision::Ask { position, wait: Wait::Full },
             (Some(Reply::Found(status)), _) => return Decision::Serve { position, status: *status },

@@ -27,7 +27,6 @@ fn step<'a>(words: &str, plain: &'a UpstreamSettings, mirror: &'a UpstreamSettin
         is_forgotten: false,
         was_passed: false,
         passed_at: None,
-        is_failing: false,
         reply: None,
     };
     let fault = UpstreamFault::timeout(Duration::from_secs(4));
@@ -54,7 +53,6 @@ fn step<'a>(words: &str, plain: &'a UpstreamSettings, mirror: &'a UpstreamSettin
             "just-passed" => (step.was_passed, step.passed_at) = (true, Some(ago(1))),
             "passed" => (step.was_passed, step.passed_at) = (true, Some(ago(60))),
             "forgotten" => step.is_forgotten = true,
-            "failing" => step.is_failing = true,
 
             "found" => step.reply = Some(Reply::Found(CacheStatus::Revalidated)),
             "moved" => step.reply = Some(Reply::Moved),
@@ -113,7 +111,6 @@ fn a_stored_image_is_unconfirmed_only_after_a_failure() {
         &[
             ("nothing", "ask 0, wait Full"),
             ("image", "ask 0, wait Brief"),
-            ("image failing", "ask 0, wait None"),
             ("image found", "serve 0"),
             ("image moved", "ask 0, wait Full"),
             ("image failed", "serve 0 unconfirmed"),
@@ -132,7 +129,7 @@ fn a_deleted_tag_fails_at_once_and_is_kept_for_an_outage() {
         &[
             ("gone 404", "Deleted"),
             ("gone 403", "Deleted"),
-            ("gone", "ask 0, wait Full"),
+            ("gone", "ask 0, wait Half"),
             ("gone failed", "serve 0 unconfirmed"),
             ("kept 404", "serve 0 unconfirmed"),
             ("lost failed", "Upstream"),
@@ -163,7 +160,6 @@ fn an_upstream_that_never_had_the_tag_cannot_stop_it() {
     check(
         of_image,
         &[
-            ("challenger failing | nothing", "ask 0, wait None"),
             ("challenger failed | nothing", "ask 1, wait Full"),
             ("challenger failed | image served", "ask 1, wait Brief"),
             ("passed failed | image served", "ask 1, wait Brief"),

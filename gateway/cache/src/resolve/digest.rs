@@ -15,6 +15,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::trace;
 use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::health::account::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::request_kind::Purpose;
 use tracing::warn;
@@ -124,7 +125,8 @@ impl DigestResolver {
             trace::step(steps::not_cached);
             let candidates = self.metadata.likely_first(permit, digest, &lookup);
             let suppliers = self.metadata.suppliers(permit, digest, &lookup);
-            ask_in_order(permit, Wanted::Digest { suppliers: &suppliers }, &candidates, |_, view| {
+            let wanted = Wanted::Digest { circuit: Circuit::Manifests, suppliers: &suppliers };
+            ask_in_order(&self.manifests.client, permit, wanted, &candidates, |_, view| {
                 self.ask_upstream(permit, view, digest, requesters, purpose)
             })
             .await
@@ -159,7 +161,10 @@ impl DigestResolver {
 
         let mut request = self.manifests.request(permit, view, reference, &deadline).await?;
         request.purpose = purpose;
-        let answer = request.get(|_| None, Supersedes::Nothing).await?;
+        let answer = request.get(|_| None, Supersedes::Nothing).await;
+        metadata.note_download(view, permit.repository(), *digest, answer.as_ref().err());
+
+        let answer = answer?;
         if let UpstreamAnswer::NotHere(miss) = &answer {
             metadata.failures.insert(view, key, miss.clone());
         }

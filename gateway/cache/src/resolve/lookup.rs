@@ -14,7 +14,6 @@ use roadstead_proto::configuration::upstream::OnError;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
-use roadstead_upstream::health::source::Circuit;
 use smallvec::SmallVec;
 
 use super::decision::{Reply, Step};
@@ -132,7 +131,6 @@ impl<'a> Lookup<'a> {
             },
         };
 
-        let may_be_asked = !is_assumed && target.reply.is_none();
         Step {
             settings: &view.upstream.settings,
             standing: target.standing(),
@@ -143,8 +141,6 @@ impl<'a> Lookup<'a> {
             is_forgotten: self.lacks_source && answers.served.is_some_and(|routing| routing < permit.routing()),
             was_passed: answers.absence.is_some(),
             passed_at: target.absence().filter(|_| !self.is_forced).map(|absence| absence.asked_at),
-            is_failing: may_be_asked
-                && self.manifests.client.failure(view, Circuit::Manifests, permit.repository()).is_some(),
             reply: target.reply.as_ref().map(|(reply, _)| reply.clone()),
         }
     }

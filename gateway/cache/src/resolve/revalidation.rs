@@ -94,7 +94,14 @@ impl TagRequests {
         let Some(previous) = self.previous_answer(request) else { return Revalidation::Unknown };
         let asked_at = self.manifests.clock.now();
 
-        match (self.head(request, &previous, deadline).await, previous) {
+        let head = self.head(request, &previous, deadline).await;
+        match &head {
+            Ok(UpstreamAnswer::Here(head)) if head.digest.is_some() => request.note_named(head.digest),
+            Ok(UpstreamAnswer::NotHere(miss)) if !miss.kind.is_rejection() => request.note_named(None),
+            _ => {}
+        }
+
+        match (head, previous) {
             (Ok(UpstreamAnswer::Here(head)), Previous::Image(entry)) if head.digest == Some(entry.digest) => {
                 self.confirm(request, TagEntry { checked_at: asked_at, ..entry }, head.etag).await
             }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use roadstead_access::authorization::{Candidates, Permit};
 use roadstead_base::config::Timeouts;
 use roadstead_base::headers::cache_status::CacheStatus;
@@ -15,9 +14,9 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace;
+use roadstead_upstream::FAILING_WAIT;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
-use roadstead_upstream::health::source::Circuit;
-use tokio::time::timeout;
+use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
@@ -29,7 +28,7 @@ use super::result::{ResolveResult, Resolved};
 use super::tag_request::{TagRequest, TagRequests};
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::{Manifest, Manifests};
-use crate::metadata_cache::{CacheGeneration, RequestKey};
+use crate::metadata_cache::{CacheGeneration, Movement, RequestKey};
 use crate::metrics::CacheMetrics;
 
 /// How a pull of a tag would be answered, as far as that is known without asking an upstream.
@@ -170,44 +169,37 @@ impl TagResolver {
         let target = &mut lookup.targets[position];
 
         let limit = if wait == Wait::Half { self.timeouts.answer / 2 } else { self.timeouts.answer };
-        let answer = self.requests.send(request, limit);
-        let answer = match wait {
-            Wait::None if !is_patient => answer.now_or_never(),
-            Wait::Brief if !is_patient => timeout(self.patience(), answer).await.ok(),
-            _ => Some(answer.await),
+        let is_failing = async {
+            match target.cached.movement() {
+                Movement::Failed => sleep(FAILING_WAIT).await,
+                _ => self.manifests.client.keeps_failing(target.view, target.permit.repository()).await,
+            }
+        };
+        let patience = self.timeouts.patience();
+        let answer = tokio::select! {
+            biased;
+            answer = self.requests.send(request, limit) => Ok(answer),
+            () = is_failing, if wait != Wait::Full && !is_patient => Err(unanswered(target, FAILING_WAIT)),
+            () = sleep(patience), if wait == Wait::Brief && !is_patient => match target.cached.movement() {
+                Movement::Moving => Err(Reply::Moved),
+                _ => Err(unanswered(target, patience)),
+            },
         };
 
         let reply = match answer {
-            Some(Ok(UpstreamAnswer::Here(found))) => {
+            Ok(Ok(UpstreamAnswer::Here(found))) => {
                 target.answers.entry = Some(found.entry);
                 target.manifest = Some(found.manifest);
                 Reply::Found(found.status)
             }
-            Some(Ok(UpstreamAnswer::NotHere(miss))) => {
+            Ok(Ok(UpstreamAnswer::NotHere(miss))) => {
                 trace::step(|| miss.step(&target.view.upstream.settings.name));
                 Reply::Missed(miss.kind)
             }
-            Some(Err(error)) => Reply::Failed(error),
-            None if wait == Wait::Brief && target.cached.has_moved() => Reply::Moved,
-            None => Reply::Failed(self.unanswered(target, wait)),
+            Ok(Err(error)) => Reply::Failed(error),
+            Err(reply) => reply,
         };
         target.reply = Some((self.rejections.observe(target, reply).await, asked_at));
-    }
-
-    /// How long a pull that can do without an answer waits for it: for one request, and for a second one beside it.
-    fn patience(&self) -> Duration {
-        self.timeouts.stale * 2
-    }
-
-    /// The error of a request that the pull has not waited for, or no longer does.
-    fn unanswered(&self, Target { view, permit, .. }: &Target<'_>, wait: Wait) -> FetchError {
-        let failure = self.manifests.client.failure(view, Circuit::Manifests, permit.repository());
-        let Some(fault) = failure.filter(|_| wait == Wait::None) else {
-            trace::step(steps::not_confirmed_in_time);
-            return upstream_fault(view, UpstreamFault::timeout(self.patience()));
-        };
-        trace::step(|| fault.step(&view.upstream.settings.name));
-        upstream_fault(view, fault)
     }
 
     fn serve(&self, lookup: &Lookup<'_>, position: usize, status: CacheStatus) -> Conclusion {
@@ -285,6 +277,12 @@ impl TagResolver {
         let stored = self.stored(permit, tag).await;
         stored.contains(&Stored::Missing) && !stored.into_iter().any(Stored::is_usable)
     }
+}
+
+/// The reply to a pull that has stopped waiting after `waited`.
+fn unanswered(target: &Target<'_>, waited: Duration) -> Reply {
+    trace::step(steps::not_confirmed_in_time);
+    Reply::Failed(upstream_fault(target.view, UpstreamFault::timeout(waited)))
 }
 
 fn fresh_target<'l, 'a>(lookup: &'l Lookup<'a>, now: Timestamp) -> Option<&'l Target<'a>> {

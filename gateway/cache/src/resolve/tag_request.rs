@@ -22,7 +22,7 @@ use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer};
-use roadstead_upstream::health::source::Circuit;
+use roadstead_upstream::health::account::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::manifest_requests::{Known, KnownMiss};
 use tokio::time::timeout;
@@ -100,7 +100,7 @@ impl TagRequest {
             cached: target.cached.clone(),
             stored: target.manifest.clone(),
             checked_at: target.entry().map(|entry| entry.checked_at),
-            has_fallback: matches!(wait, Wait::None | Wait::Brief) && !lookup.is_forced,
+            has_fallback: wait == Wait::Brief && !lookup.is_forced,
             is_dispensable: target.permit.standing(target.view.upstream.id) == Standing::Challenger
                 || target.absence().is_some(),
             is_forced: lookup.is_forced,
@@ -123,6 +123,14 @@ impl TagRequest {
         self.cached.entry().is_some_and(|entry| {
             entry.checked_at > asked_at && entry.checked_at <= now && Some(entry.checked_at) != self.checked_at
         })
+    }
+
+    /// Notes which image the upstream has named, or that it has none. If that is not the stored one, pulls wait for the new
+    /// answer, however slow the metadata or the store is.
+    pub(super) fn note_named(&self, digest: Option<Digest>) {
+        if digest != self.stored.as_ref().map(|stored| stored.digest) {
+            self.cached.begin_move();
+        }
     }
 
     fn supersedes(&self) -> Supersedes {
@@ -207,10 +215,7 @@ impl TagRequests {
                 Revalidation::Unchanged(answer) => answer,
                 Revalidation::Unknown => self.ask_in_turn(request, &may_be_cached, None, deadline).await,
                 Revalidation::Deleted(miss) => self.ask_in_turn(request, &|| true, Some(miss), deadline).await,
-                Revalidation::NewImage => {
-                    request.cached.set_moving(true);
-                    self.ask_in_turn(request, &|| false, None, deadline).await
-                }
+                Revalidation::NewImage => self.ask_in_turn(request, &|| false, None, deadline).await,
             }
         };
 
@@ -225,9 +230,7 @@ impl TagRequests {
             }
             Err(_) => {}
         }
-        if answer.is_ok() {
-            request.cached.set_moving(false);
-        }
+        request.cached.end_move(answer.as_ref().err());
         answer
     }
 
@@ -322,8 +325,8 @@ impl TagRequests {
             Err(error) => return Err(error),
         };
         let Some(digest) = head.digest else { return self.get(request, turn, asked_at).await };
+        request.note_named(Some(digest));
         let Some(manifest) = self.cached_manifest(request, digest).await else {
-            request.cached.set_moving(true);
             return self.get(request, turn, asked_at).await;
         };
 

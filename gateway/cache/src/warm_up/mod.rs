@@ -33,7 +33,7 @@ use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::time::Timestamp;
 use roadstead_records::statistics::UsageLog;
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::health::source::Circuit;
+use roadstead_upstream::health::account::Circuit;
 use tracing::warn;
 
 pub use self::error::WarmUpError;
@@ -422,7 +422,7 @@ impl WarmUp {
         if !matches!(resolved.status, CacheStatus::Stale { .. }) {
             return None;
         }
-        let fault = self.client.failure(view, Circuit::Manifests, permit.repository())?;
+        let fault = self.client.pause(view, Circuit::Manifests, permit.repository())?;
         Some(upstream_fault(view, fault))
     }
 

@@ -1,15 +1,14 @@
 //! Downloads the newer images of a tag in the background, for the [platforms in use](crate::platforms).
 //!
-//! A tag can get ahead of what is stored in three ways:
+//! A tag can get ahead of what is stored in two ways:
 //!
 //! - It has moved, and the client that noticed only looked it up, or pulled another platform. The new image is
 //!   downloaded so that it can be served in an outage.
 //! - A rule still gives clients an older image. The newer ones are downloaded so that they are cached when the rule
 //!   admits them.
-//! - Clients get an older image because the upstream delivers no layers. No pull then notices that the upstream has
-//!   recovered, so the download is repeated until it has.
 //!
-//! All of them add little traffic, because clients would soon download these images anyway.
+//! Both add little traffic, because clients would soon download these images anyway. They pause while the upstream is
+//! failing.
 //!
 //! If a rule pins a tag to a digest, pulls do not ask the upstream for the tag. The tag is looked up here instead, so
 //! that a newer image is noticed and its cooldown begins.
@@ -34,8 +33,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::time::Timestamp;
-use roadstead_upstream::health::source::Circuit;
-use tokio::time::Instant;
+use roadstead_upstream::health::account::Circuit;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -70,18 +68,11 @@ pub struct NewerImages {
     /// Whether moved tags are followed, and not only those whose newest image is withheld.
     follows_moves: bool,
     /// Remembers recently started background downloads, so that not every pull starts one.
-    started: TtlCache<Key, Arc<Progress>>,
+    /// The value says whether one of them has demoted the earlier images.
+    started: TtlCache<Key, Arc<AtomicBool>>,
     pending: ConcurrencyLimits<GroupId>,
     running: ConcurrencyLimits<GroupId>,
     stopped: CancellationToken,
-}
-
-/// What the repeated downloads for one [`Key`] share.
-#[derive(Default)]
-struct Progress {
-    /// Set by each request for the tag.
-    is_requested: AtomicBool,
-    has_demoted: AtomicBool,
 }
 
 /// Why the newer images of a tag are downloaded.
@@ -101,14 +92,13 @@ struct TagDownload {
     /// Valid only for `view`.
     permit: Permit,
     view: Arc<UpstreamView>,
-    tag: Tag,
     history: TagHistory,
     reason: Reason,
     /// The oldest first, because a cooldown admits that one first.
     images: Vec<Digest>,
     /// The earlier images, which no client gets under the tag once `images` are stored.
     left: Vec<Digest>,
-    progress: Arc<Progress>,
+    has_demoted: Arc<AtomicBool>,
 }
 
 /// What is downloaded of each image.
@@ -152,14 +142,13 @@ impl NewerImages {
         let permit = &candidate.permit;
         let entry = permit.entry(resolved.upstream, Reference::Tag(tag.clone()));
         let key = (permit.group(), entry, digest, newest.zip(moved_at(history)));
-        if let Some(progress) = self.started.get(&key) {
-            progress.is_requested.store(true, Ordering::Relaxed);
+        if self.started.get(&key).is_some() {
             return;
         }
 
         let Some(place) = self.pending.try_take(&permit.group()) else { return };
-        let progress = self.started.last(&key).map(|last| last.answer).unwrap_or_default();
-        self.started.insert(key.clone(), Arc::clone(&progress), PAUSE_MAX);
+        let has_demoted = self.started.last(&key).map(|last| last.answer).unwrap_or_default();
+        self.started.insert(key.clone(), Arc::clone(&has_demoted), PAUSE_MAX);
 
         // A request for a tag delays only the eviction of its newest image.
         if newest != Some(digest) {
@@ -177,12 +166,11 @@ impl NewerImages {
             return;
         }
 
-        let Some(download) = TagDownload::new(&self.warm_up, candidate, served, progress) else { return };
+        let Some(download) = TagDownload::new(&self.warm_up, candidate, served, has_demoted) else { return };
         let (started, running) = (self.started.clone(), self.running.clone());
         self.spawn(async move {
-            let renew = || started.insert(key.clone(), Arc::clone(&download.progress), PAUSE_MAX);
-            let pause = download.run(&running, renew).await;
-            started.insert(key, download.progress, pause);
+            let pause = download.run(&running).await;
+            started.insert(key, download.has_demoted, pause);
             drop(place);
         });
     }
@@ -198,7 +186,12 @@ fn moved_at(history: &[SeenDigest]) -> Option<Timestamp> {
 
 impl TagDownload {
     /// `None` if there is nothing to download.
-    fn new(warm_up: &Arc<WarmUp>, candidate: &Candidate, served: &Served, progress: Arc<Progress>) -> Option<Self> {
+    fn new(
+        warm_up: &Arc<WarmUp>,
+        candidate: &Candidate,
+        served: &Served,
+        has_demoted: Arc<AtomicBool>,
+    ) -> Option<Self> {
         let Served { resolved, is_selected, .. } = served;
         let history = resolved.history.clone()?;
         let view = candidate.permit.registry().upstream(resolved.upstream)?;
@@ -223,39 +216,21 @@ impl TagDownload {
             warm_up: Arc::clone(warm_up),
             permit: candidate.permit.at(view).for_client(ClientKey::Background, None),
             view: Arc::clone(view),
-            tag: candidate.tag()?.clone(),
             history,
             reason,
             images,
             left: digests.into_iter().skip(needed).take(limits::DEMOTED_IMAGES_MAX).collect(),
-            progress,
+            has_demoted,
         })
     }
 
-    /// Downloads the images, and returns the pause before a request may repeat that. While this probes a failing
-    /// upstream, it calls `renew` so that no request starts a second run.
-    async fn run(&self, running: &ConcurrencyLimits<GroupId>, renew: impl Fn()) -> Duration {
-        let mut requested_at = Instant::now();
-        loop {
-            let slot = running.take(&self.permit.group()).await;
-            let is_done = Box::pin(self.attempt()).await;
-            drop(slot);
+    /// Downloads the images, and returns the pause before a request may repeat that.
+    async fn run(&self, running: &ConcurrencyLimits<GroupId>) -> Duration {
+        let _slot = running.take(&self.permit.group()).await;
+        let is_done = Box::pin(self.attempt()).await;
 
-            let is_interrupted = self.reason == Reason::Outage || self.is_paused();
-            if is_done || !is_interrupted {
-                return self.time_since_move().clamp(PAUSE_MIN, PAUSE_MAX);
-            }
-
-            if self.progress.is_requested.swap(false, Ordering::Relaxed) {
-                requested_at = Instant::now();
-            }
-            if !self.is_probe() || requested_at.elapsed() >= PAUSE_MAX || self.has_moved_again() {
-                return PAUSE_MIN;
-            }
-
-            renew();
-            tokio::time::sleep(PAUSE_MIN).await;
-        }
+        let is_interrupted = !is_done && (self.reason == Reason::Outage || self.is_paused());
+        if is_interrupted { PAUSE_MIN } else { self.time_since_move().clamp(PAUSE_MIN, PAUSE_MAX) }
     }
 
     /// Returns whether nothing is left to do.
@@ -278,7 +253,7 @@ impl TagDownload {
             match self.download(&stored, *digest, &wanted).await {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}
                 Err(WarmUpError::RateBudget) => return false,
-                Err(error) if self.is_failing(Circuit::Blobs) => {
+                Err(error) if self.is_paused() => {
                     debug!(%repository, %digest, error = error.detail(), "a newer image of a tag waits for its upstream");
                     return false;
                 }
@@ -366,7 +341,7 @@ impl TagDownload {
 
     /// Lets eviction begin with the earlier images that no client has pulled, unless an outage may still need them.
     async fn demote_left_images(&self, stored: &StoredImages<'_>, wanted: &Wanted) {
-        if self.left.is_empty() || self.progress.has_demoted.load(Ordering::Relaxed) {
+        if self.left.is_empty() || self.has_demoted.load(Ordering::Relaxed) {
             return;
         }
         for digest in &self.images {
@@ -382,41 +357,25 @@ impl TagDownload {
             digests: self.left.clone(),
         };
         if self.warm_up.meta.propose(command).await.is_ok() {
-            self.progress.has_demoted.store(true, Ordering::Relaxed);
+            self.has_demoted.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Leaves the rest of a pull limit to clients. A probe may use it, because they wait for its result.
+    /// Leaves the rest of a pull limit to clients.
     fn spare_pull_limit(&self) -> Result<(), WarmUpError> {
-        let client = &self.warm_up.client;
-        let is_reserved = if self.is_probe() {
-            client.is_rate_budget_used_up(&self.view)
-        } else {
-            client.is_rate_budget_low(&self.view)
-        };
-        if is_reserved { Err(WarmUpError::RateBudget) } else { Ok(()) }
+        if self.warm_up.client.is_rate_budget_low(&self.view) { Err(WarmUpError::RateBudget) } else { Ok(()) }
     }
 
-    /// Whether the upstream delivers no layers, and no pull would notice its recovery.
-    fn is_probe(&self) -> bool {
-        self.reason == Reason::Outage && self.is_failing(Circuit::Blobs)
-    }
-
-    /// Whether the upstream is failing, and the requests of clients will find out when it has recovered.
+    /// Whether the upstream is failing or limited. The requests of clients find out when that has ended.
     fn is_paused(&self) -> bool {
-        self.is_failing(Circuit::Manifests) || (self.is_failing(Circuit::Blobs) && self.reason != Reason::Outage)
-    }
-
-    fn is_failing(&self, circuit: Circuit) -> bool {
-        self.warm_up.client.failure(&self.view, circuit, self.permit.repository()).is_some()
+        let (client, repository) = (&self.warm_up.client, self.permit.repository());
+        [Circuit::Manifests, Circuit::Blobs].into_iter().any(|circuit| {
+            client.is_failing(&self.view, circuit, repository)
+                || client.pause(&self.view, circuit, repository).is_some()
+        })
     }
 
     fn time_since_move(&self) -> Duration {
         self.warm_up.clock.now().since(moved_at(&self.history).unwrap_or_default())
-    }
-
-    fn has_moved_again(&self) -> bool {
-        let cached = self.warm_up.metadata.tag(&self.view, self.permit.repository(), &self.tag);
-        cached.entry().is_some_and(|entry| self.history.first().is_some_and(|newest| newest.digest != entry.digest))
     }
 }

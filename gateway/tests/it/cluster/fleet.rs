@@ -47,26 +47,19 @@ async fn all_gateways_respect_the_retry_after_of_a_token_endpoint() {
     gateway.upstream().set_auth(Auth::Token(TokenAuth::default()));
     gateway.upstream().set_faults(limited);
     assert_eq!(gateway.get(&manifest("a", "cold")).await.status.as_u16(), 429);
-    let open = async || second.counted("roadstead_upstream_breaker", "circuit=\"manifests\"").await;
-    eventually("the other gateway has received the report", open).await;
-    let upstream_requests = gateway.upstream().counters().total();
-    let refused = gateway.get_url(&second.url(&manifest("a", "cold"))).await;
-    assert_eq!((refused.status.as_u16(), refused.code().as_str()), (429, "TOOMANYREQUESTS"));
-    let retry_after: u64 = refused.header("retry-after").parse().unwrap();
-    assert!((32..=35).contains(&retry_after), "it comes a little later, and not at the same moment: {retry_after}");
-    assert_eq!(gateway.upstream().counters().total(), upstream_requests);
-    assert!(
-        !second.counted("roadstead_upstream_breaker", "circuit=\"blobs\"").await,
-        "a limit on manifests is none on blobs"
-    );
 
-    // The gateway that received `Retry-After` sends the next request, and the other one follows a little later.
-    gateway.upstream().set_faults([]);
+    // A rate budget shows when the second gateway has received a later report.
+    gateway.upstream().set_faults([Fault::header("ratelimit-remaining", "77;w=60")]);
+    gateway.get(&manifest("b", "cold")).await;
+    let knows = async || second.counted("roadstead_upstream_rate_remaining", "} 77").await;
+    eventually("the other gateway has received the report", knows).await;
+
+    let tokens = gateway.upstream().counters().of(Kind::Token);
+    let refused = gateway.get_url(&second.url(&manifest("a", "cold"))).await;
+    assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (429, "30"));
+    assert_eq!(gateway.upstream().counters().of(Kind::Token), tokens);
+
     gateway.clock.advance(Duration::from_secs(30));
-    assert_eq!(gateway.get_url(&second.url(&manifest("a", "cold"))).await.status.as_u16(), 429);
-    assert_eq!(gateway.upstream().counters().total(), upstream_requests);
-    assert_eq!(gateway.get(&manifest("a", "cold")).await.status.as_u16(), 404);
-    gateway.clock.advance(Duration::from_secs(5));
     assert_eq!(gateway.get_url(&second.url(&manifest("a", "cold"))).await.status.as_u16(), 404);
 }
 

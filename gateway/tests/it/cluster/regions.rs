@@ -253,7 +253,7 @@ async fn content_is_copied_while_the_upstream_is_down() {
         let failed = gateway.get_url(&west.url(&blob("a", other.digest()))).await;
         assert!(failed.status.is_server_error());
     }
-    assert!(west.counted("roadstead_upstream_breaker", "circuit=\"blobs\"").await, "it is left alone");
+    assert!(west.counted("roadstead_upstream_breaker", "circuit=\"blobs\"").await, "it is failing");
     for layer in image.layers() {
         assert_eq!(gateway.get_url(&west.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
     }

@@ -356,7 +356,7 @@ async fn a_tag_whose_images_are_only_read_is_not_followed() {
 }
 
 #[tokio::test]
-async fn while_no_layers_arrive_a_confirmed_tag_serves_its_previous_image_and_recovers_without_a_pull() {
+async fn while_no_layers_arrive_a_confirmed_tag_serves_its_previous_image_until_a_pull_finds_them_again() {
     pause_time();
     let mut gateway = GatewayFixture::with_defaults(Config::default()).await;
     let [old, new] = move_to_an_image_without_layers(&mut gateway).await;
@@ -366,8 +366,7 @@ async fn while_no_layers_arrive_a_confirmed_tag_serves_its_previous_image_and_re
     assert!(answer.header("cache-status").starts_with("roadstead; hit; ttl=0; detail="), "{answer:?}");
 
     gateway.upstream().set_faults([]);
-    gateway.clock.advance(Duration::from_secs(6));
-    until_stored(&gateway, &new).await;
+    gateway.clock.advance(Duration::from_secs(1));
     assert_eq!(look_up(&gateway).await, new.digest());
 }
 

@@ -18,7 +18,7 @@ use crate::support::scripted_proxy::{Reply, ScriptedProxy, To};
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const ABSENT: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
-const FAULT_TTL: Duration = Duration::from_secs(5);
+const FAILURE_REUSED_FOR: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn tags_of(answer: &Answer) -> Vec<String> {
@@ -232,7 +232,7 @@ async fn invalid_tag_lists_are_upstream_errors() {
     for effect in [link("/v2/a/b/tags/list?n=1000"), link("/v2/a/b/tags/list"), Effect::Truncate { after: 3 }] {
         gateway.upstream().set_faults([Fault::new(effect.clone()).on(Kind::Tags)]);
         assert_eq!(gateway.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY, "{effect:?}");
-        gateway.clock.advance(FAULT_TTL);
+        gateway.clock.advance(FAILURE_REUSED_FOR);
     }
     // A link to the same page is a loop. An immediate retry does not follow it again.
     gateway.upstream().reset_counters();
@@ -241,7 +241,7 @@ async fn invalid_tag_lists_are_upstream_errors() {
         assert_eq!(gateway.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY);
     }
     assert_eq!(gateway.upstream().counters().of(Kind::Tags), 2);
-    gateway.clock.advance(FAULT_TTL);
+    gateway.clock.advance(FAILURE_REUSED_FOR);
     gateway.upstream().set_faults([]);
     assert_eq!(tags_of(&gateway.get("a/b/tags/list").await), ["v0"]);
 }

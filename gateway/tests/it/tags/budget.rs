@@ -1,13 +1,11 @@
-//! The rate budget: HEAD before GET, pauses after a 429, and the circuit breaker.
+//! The rate budget: HEAD before GET, and pauses after a 429.
 
 use std::time::Duration;
 
-use roadstead_base::config::Timeouts;
-use roadstead_proto::limits;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::support::gateway::{GatewayFixture, blob, manifest, pause_time, read};
+use crate::support::gateway::{GatewayFixture, blob, manifest, read};
 
 const TTL: Duration = Duration::from_secs(24 * 3600);
 
@@ -101,7 +99,7 @@ async fn after_a_429_no_requests_are_sent_until_retry_after() {
         gateway.clock.advance(Duration::from_secs(12));
         assert_eq!(gateway.get(&manifest("a", "z")).await.header("retry-after"), "18");
         assert_eq!(gateway.upstream().counters().total(), 1, "one question, and no more");
-        assert!(gateway.counted("roadstead_upstream_left_alone_total", "reason=\"breaker_rate_limited\"").await);
+        assert!(gateway.counted("roadstead_upstream_left_alone_total", "reason=\"rate_limited\"").await);
 
         gateway.upstream().set_faults([]);
         gateway.clock.advance(Duration::from_secs(18));
@@ -127,87 +125,9 @@ async fn stale_copies_are_served_while_their_namespace_is_paused() {
     let requests = gateway.upstream().counters().total();
     let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!((answer.status.as_u16(), answer.digest().as_str()), (200, image.digest()));
-    assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=-5; detail=breaker_rate_limited");
+    assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=-5; detail=rate_limited");
     assert_eq!(gateway.upstream().counters().total(), requests);
-    assert!(gateway.counted("roadstead_stale_answers_total", "reason=\"breaker_rate_limited\"").await);
-}
-
-#[tokio::test]
-async fn consecutive_faults_open_the_circuit_breaker_and_one_probe_closes_it() {
-    let gateway = GatewayFixture::start().await;
-    let image = image(9);
-    gateway.upstream().push("a", "x", &image);
-    gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
-    for number in 0..2 {
-        assert_eq!(gateway.get(&manifest("a", &format!("v{number}"))).await.status.as_u16(), 502);
-    }
-    let refused = gateway.get(&manifest("a", "x")).await;
-    assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (502, "5"));
-    assert_eq!(gateway.upstream().counters().total(), 6, "two pulls make three attempts each");
-
-    gateway.clock.advance(Duration::from_secs(5));
-    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
-    let path = manifest("a", "x");
-    let others = async {
-        gateway.upstream().wait_for(|counters| counters.total() == 7).await;
-        for number in 0..5 {
-            let refused = gateway.get(&manifest("a", &format!("v{number}"))).await;
-            assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (502, "1"), "one asks for all");
-        }
-        gateway.upstream().set_faults([]);
-        gateway.upstream().release();
-    };
-    let (probe, ()) = tokio::join!(gateway.get(&path), others);
-    assert_eq!(probe.digest(), image.digest());
-    assert_eq!(gateway.get(&manifest("a", "v0")).await.status.as_u16(), 404, "closed again");
-}
-
-#[tokio::test]
-async fn missing_content_and_slow_blobs_do_not_open_the_circuit_breaker() {
-    pause_time();
-    let timeouts = Timeouts { answer: Duration::from_secs(2), ..Timeouts::default() };
-    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
-    let slow = image(11);
-    let image = image(10);
-    gateway.upstream().push("a", "x", &image);
-    gateway.upstream().push("a", "slow", &slow);
-
-    for number in 0..20 {
-        assert_eq!(gateway.get(&manifest("a", &format!("v{number}"))).await.status.as_u16(), 404);
-    }
-
-    let layer = slow.layers()[0].digest();
-    gateway.upstream().set_faults([Fault::new(Effect::Hold).of(layer)]);
-    for _ in 0..limits::BREAKER_FAULTS {
-        assert_eq!(gateway.get(&blob("a", layer)).await.status.as_u16(), 504);
-    }
-
-    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
-    let other = image.layers()[0].digest();
-    assert_eq!(gateway.get(&blob("a", other)).await.digest(), other, "nor for other blobs");
-    assert!(!gateway.counted("roadstead_upstream_left_alone_total", "").await);
-}
-
-#[tokio::test]
-async fn manifests_and_blobs_have_separate_circuit_breakers() {
-    pause_time();
-    let gateway = GatewayFixture::start().await;
-    let images: Vec<Image> = (20..27).map(image).collect();
-    for (number, image) in images.iter().enumerate() {
-        gateway.upstream().push("a", &format!("v{number}"), image);
-    }
-    gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
-    for image in &images {
-        assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
-    }
-    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 6, "left alone after two failed downloads");
-    assert_eq!(gateway.get(&manifest("a", "v0")).await.digest(), images[0].digest());
-
-    gateway.clock.advance(Duration::from_secs(60));
-    gateway.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on_manifests()]);
-    assert_eq!(gateway.get(&manifest("a", "v1")).await.status.as_u16(), 429);
-    let layer = images[0].layers()[0].digest();
-    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer);
+    assert!(gateway.counted("roadstead_stale_answers_total", "reason=\"rate_limited\"").await);
 }
 
 #[tokio::test]
@@ -235,20 +155,4 @@ async fn a_running_download_continues_while_its_namespace_is_paused() {
 
     gateway.upstream().set_faults([]);
     assert_eq!(gateway.get(&blob("a", refused)).await.status.as_u16(), 200, "the resumed download has ended the pause");
-}
-
-#[tokio::test]
-async fn stalled_manifest_bodies_open_the_circuit_breaker() {
-    pause_time();
-    let timeouts = Timeouts { answer: Duration::from_millis(300), ..Timeouts::default() };
-    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
-    for n in 0..12 {
-        gateway.upstream().push("a", &format!("t{n}"), &Image::builder(200 + n).layers(&[10]).build());
-    }
-    gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 10 }).on(Kind::ManifestGet)]);
-    for n in 0..12 {
-        assert!(!gateway.get(&manifest("a", &format!("t{n}"))).await.status.is_success());
-    }
-    let gets = gateway.upstream().counters().of(Kind::ManifestGet);
-    assert!(gets <= 6, "asked {gets} times");
 }

@@ -1,12 +1,12 @@
 //! Compares the table "What an answer means" in the operator's page with what a gateway does.
 
-use std::time::Duration;
-
+use futures::StreamExt as _;
+use futures::future::join_all;
 use reqwest::Method;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Config;
 
-use crate::support::gateway::{GatewayFixture, blob, manifest, pause_time_with_step};
+use crate::support::gateway::{GatewayFixture, blob, manifest};
 use crate::support::scripted_proxy::Reply::{
     self, AskForPassword, AskForToken, Code, Disconnect, Issue, Page, Pass, Redirect, Silence, Text,
 };
@@ -51,6 +51,16 @@ fn gitea(to: To, sent: &str, token_endpoint: Reply) -> Reply {
     }
 }
 
+/// A registry that issues a token, and then denies access without a challenge, as Harbor does for an unknown project.
+fn harbor(to: To, sent: &str) -> Reply {
+    match (to, sent) {
+        (Login | Token, _) => Issue("a"),
+        (_, "") => AskForToken,
+        (Root, _) => Pass,
+        _ => Code(401, "UNAUTHORIZED"),
+    }
+}
+
 /// The beginning of a row, whether credentials are stored, and an upstream that the row describes.
 #[rustfmt::skip]
 const EXAMPLES: &[(&str, bool, Script)] = &[
@@ -58,28 +68,33 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("404 or 410 from the registry", false, |to, _| open(to, Text(404, "not found"))),
     ("404 or 410 from the registry", false, |to, _| open(to, Code(410, "MANIFEST_UNKNOWN"))),
     ("400 with the code `NAME_INVALID`", false, |to, _| open(to, Code(400, "NAME_INVALID"))),
-    ("403 with the code `DENIED` or `FORBIDDEN` to an anonymous", false, |to, _| open(to, Code(403, "DENIED"))),
+    ("403 with the code `DENIED`", false, |to, _| open(to, Code(403, "DENIED"))),
     ("401 for this repository", false, |to, _| tokens(to, Issue("a"), Issue("a"))),
     ("401 for this repository", true, |to, _| tokens(to, Issue("a"), Code(401, "UNAUTHORIZED"))),
     ("401 for this repository", true, |to, sent| basic(to, sent, Pass, AskForPassword)),
     ("401 for this repository", true, |to, sent| gitea(to, sent, Issue("a"))),
     ("401 for this repository", false, |to, sent| gitea(to, sent, Issue("a"))),
-    ("403 with the code `DENIED` or `FORBIDDEN` for this", true, |to, sent| basic(to, sent, Pass, Code(403, "DENIED"))),
-    ("403 with the code `DENIED` or `FORBIDDEN` for this", true, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
-    ("403 with the code `DENIED` or `FORBIDDEN` for this", true, |to, sent| basic(to, sent, Pass, Code(403, "FORBIDDEN"))),
-    ("403 with the code `DENIED` or `FORBIDDEN` to an anonymous", false, |to, _| open(to, Code(403, "FORBIDDEN"))),
+    ("403 with one of those codes", true, |to, sent| basic(to, sent, Pass, Code(403, "DENIED"))),
+    ("403 with one of those codes", true, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
+    ("403 with one of those codes", true, |to, sent| basic(to, sent, Pass, Code(403, "FORBIDDEN"))),
+    ("403 with the code `DENIED`", false, |to, _| open(to, Code(403, "FORBIDDEN"))),
+    ("403 with one of those codes", true, |to, _| if to == Repository { Code(403, "UNAUTHORIZED") } else { tokens(to, Issue("a"), Issue("a")) }),
+    ("403 with the code `DENIED`", false, |to, _| open(to, Code(403, "UNAUTHORIZED"))),
+    ("401 for this repository", true, harbor),
+    ("401 for this repository", false, harbor),
+    ("the token endpoint refuses", false, |to, _| tokens(to, Issue("a"), Text(401, "Auth failed."))),
     ("the token endpoint refuses", false, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
     ("the token endpoint rejects", true, |to, _| tokens(to, Issue("a"), Code(400, "BAD_REQUEST"))),
     ("the token endpoint rejects", true, |to, _| tokens(to, Text(400, "a scope is required"), Code(402, "EXPIRED"))),
     ("the token endpoint rejects", false, |to, _| tokens(to, Issue("a"), Code(400, "BAD_REQUEST"))),
-    ("403 with the code `DENIED` or `FORBIDDEN` for this", true, |to, _| tokens(to, Code(400, "NO_SCOPE"), Code(403, "DENIED"))),
+    ("403 with one of those codes", true, |to, _| tokens(to, Code(400, "NO_SCOPE"), Code(403, "DENIED"))),
     ("412, 451", false, |_, _| Code(451, "DENIED")),
     ("508", false, |_, _| Code(508, "UNSUPPORTED")),
     ("a signed schema 1", false, |_, _| Text(200, SCHEMA_1)),
-    ("429 for a repository", false, |_, _| Page(429)),
-    ("429 for a repository", true, |to, sent| basic(to, sent, Pass, Text(403, THROTTLED))),
-    ("429 from the token", false, |to, _| tokens(to, Page(429), Page(429))),
-    ("429 from the token", true, |to, _| if to == Root { Page(429) } else { Code(404, "NAME_UNKNOWN") }),
+    ("429 from", false, |_, _| Page(429)),
+    ("429 from", true, |to, sent| basic(to, sent, Pass, Text(403, THROTTLED))),
+    ("429 from", false, |to, _| tokens(to, Page(429), Page(429))),
+    ("429 from", true, |to, _| if to == Root { Page(429) } else { Code(404, "NAME_UNKNOWN") }),
     ("5xx", false, |_, _| Page(503)),
     ("no connection", false, |_, _| Disconnect),
     ("no response before the timeout", false, |_, _| Silence),
@@ -122,9 +137,8 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
     gateway.upstreams[1].push("a", "x", &Image::builder(1).layers(&[10]).build());
     let (proxy, proxied) = ScriptedProxy::start(&gateway, script).await;
     let answer = gateway.get_url(&proxied.url(path)).await;
-    for other in ["b", "c", "d", "e", "f"] {
-        gateway.get_url(&proxied.url(&manifest(other, "x"))).await;
-    }
+    join_all(["b", "c", "d", "e", "f"].map(async |other| gateway.get_url(&proxied.url(&manifest(other, "x"))).await))
+        .await;
     let means = if proxy.has_seen_other_upstream() {
         "not here"
     } else if answer.header("retry-after").is_empty() {
@@ -134,7 +148,7 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
     } else if proxied.counted("roadstead_upstream_breaker", "} 2").await {
         "a fault of the upstream"
     } else if answer.status == 429 {
-        "a fault of the namespace"
+        "a rate limit"
     } else {
         "a fault of the image"
     };
@@ -149,19 +163,25 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
 
 #[tokio::test]
 async fn every_answer_means_what_the_table_says() {
-    pause_time_with_step(Duration::from_millis(20));
     let rows = rows();
-    let mut deviations = Vec::new();
     for row in &rows {
         assert!(EXAMPLES.iter().any(|(start, ..)| row[0].starts_with(start)), "no example for: {}", row[0]);
     }
+
+    let mut trials = Vec::new();
     for (number, (start, has_credentials, script)) in EXAMPLES.iter().enumerate() {
         let row = rows.iter().find(|row| row[0].starts_with(start)).expect(start);
         for path in ["a/manifests/x", "a/tags/list"].into_iter().take(if start.contains("schema") { 1 } else { 2 }) {
-            let found = deviation(row, *has_credentials, *script, path).await;
-            deviations.extend(found.map(|found| format!("example {number} ({start}): {found}")));
+            trials.push(async move {
+                let found = deviation(row, *has_credentials, *script, path).await?;
+                Some(format!("example {number} ({start}): {found}"))
+            });
         }
     }
+
+    // Pulls wait for seconds at a rate limit.
+    let results: Vec<_> = futures::stream::iter(trials).buffer_unordered(8).collect().await;
+    let deviations: Vec<_> = results.into_iter().flatten().collect();
     assert!(deviations.is_empty(), "{deviations:#?}");
 }
 

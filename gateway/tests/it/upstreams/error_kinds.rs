@@ -18,7 +18,7 @@ fn timeouts_for(case: &Case) -> Timeouts {
     if case.name.starts_with("silence") { Timeouts { answer: Duration::from_secs(2), ..timeouts } } else { timeouts }
 }
 
-/// Longer than failures are cached and than a circuit breaker stays open.
+/// Longer than failures are reused and than an upstream counts as failing.
 const AFTER_CACHED_FAILURES: Duration = Duration::from_secs(3600);
 
 fn image() -> Image {

@@ -2,6 +2,7 @@
 
 mod answer_table;
 mod error_kinds;
+mod failures;
 mod fair_queuing;
 mod first_use;
 mod forbidden_addresses;

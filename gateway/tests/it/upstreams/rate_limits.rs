@@ -141,7 +141,7 @@ async fn a_broken_repository_does_not_pause_the_others() {
         assert_eq!(gateway.get(&manifest("a/broken", &tag.to_string())).await.status, 502);
     }
 
-    assert!(gateway.counted("roadstead_upstream_left_alone_total", "} 8").await);
+    assert_eq!(gateway.upstream().counters().total(), 3 + 3 + 8, "once it is failing, nothing is repeated");
     gateway.upstream().add_fault(too_many().in_repository("a/healthy").times(1));
     assert_eq!(gateway.get(&manifest("a/healthy", "x")).await.status, 200);
 }

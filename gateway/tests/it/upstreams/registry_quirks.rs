@@ -5,7 +5,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Profile, Redirect, TokenAuth};
 use serde_json::json;
 
-use crate::support::api::ApiFixture;
+use crate::support::api::{ApiFixture, v4};
 use crate::support::gateway::{GatewayFixture, blob, manifest};
 use crate::support::scripted_proxy::Reply::{AskForPassword, AskForToken, Code, Issue, Pass};
 use crate::support::scripted_proxy::{Script, ScriptedProxy, To};
@@ -27,7 +27,7 @@ async fn signed_in(config: Config) -> GatewayFixture {
     .await
 }
 
-async fn is_paused(gateway: &GatewayFixture) -> bool {
+async fn is_failing(gateway: &GatewayFixture) -> bool {
     gateway.counted("roadstead_upstream_breaker", "} 2").await
 }
 
@@ -73,7 +73,7 @@ async fn a_failed_head_of_a_layer_decides_nothing() {
             assert_eq!(gateway.get(&blob(name, layer)).await.digest(), layer, "{fault:?}");
             gateway.settle(layer).await;
         }
-        assert!(!is_paused(&gateway).await, "{fault:?}");
+        assert!(!is_failing(&gateway).await, "{fault:?}");
     }
 }
 
@@ -300,7 +300,7 @@ async fn failing_lists_and_signatures_pause_no_pulls() {
         }
     }
 
-    assert!(!is_paused(&gateway).await);
+    assert!(!is_failing(&gateway).await);
 }
 
 #[tokio::test]
@@ -371,4 +371,24 @@ async fn the_target_of_a_redirect_can_say_that_a_blob_is_missing() {
 
         assert_eq!(answer.status, status, "{fault:?}");
     }
+}
+
+#[tokio::test]
+async fn a_registry_that_has_moved_is_not_said_to_reject_its_password() {
+    let credentials = Credentials::new("user", "secret");
+    let moved = Config { auth: Auth::Basic(credentials), ..Config::default() };
+    let gateway = GatewayFixture::with(vec![Config::default(), moved], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("user", "secret"))
+    });
+    let api = ApiFixture::over(gateway.await).await;
+    let new_address = api.gateway.upstreams[1].url();
+    api.gateway.upstream().set_faults([Fault::redirect_to(&format!("{new_address}/v2/"))]);
+
+    let test = api.admin().post(&v4("upstreams/1/test"), json!({})).await.body;
+    let pull = api.gateway.get(&manifest("a", "x")).await;
+
+    let advice = format!("has moved to {}", new_address.trim_start_matches("http://"));
+    assert!(test["result"].as_str().unwrap().contains(&advice), "{test}");
+    assert_eq!(pull.status, 502);
+    assert!(api.gateway.counted("roadstead_upstream_requests_total", "outcome=\"redirect\"").await);
 }

@@ -82,20 +82,6 @@ async fn saving_the_same_password_ends_the_pause() {
 }
 
 #[tokio::test]
-async fn a_connection_test_at_one_gateway_lets_the_open_breaker_of_another_probe() {
-    let gateway = start_gateway().await;
-    let (proxy, second) = ScriptedProxy::start(&gateway, |_, _| Reply::Disconnect).await;
-    for _ in 0..5 {
-        pull(&gateway, &second, "a").await;
-    }
-    proxy.set(|_, _| Reply::Pass);
-    gateway.clock.advance(SECOND);
-    assert_eq!(pull(&gateway, &second, "a").await, 502);
-    manage(&gateway, Method::POST, "/test", "{}").await;
-    until_pulled(&gateway, &second).await;
-}
-
-#[tokio::test]
 async fn an_earlier_token_does_not_hide_granted_access() {
     fn registry<const STATUS: u16, const IS_GRANTED: bool>(to: To, sent: &str) -> Reply {
         match (to, sent) {
@@ -300,6 +286,7 @@ async fn a_page_of_a_proxy_is_not_remembered_as_a_missing_referrers_api() {
     let referrers = proxied.url(&format!("a/referrers/{}", Image::builder(1).layers(&[10]).build().digest()));
     assert_eq!(gateway.get_url(&referrers).await.status, 502);
     proxy.set(|_, _| Reply::Pass);
+    gateway.clock.advance(SECOND);
     assert_eq!(gateway.get_url(&referrers).await.status, 200);
     assert_eq!(gateway.upstream().counters().of(Kind::Referrers), 1);
 }

@@ -310,7 +310,7 @@ async fn another_group_cannot_use_the_client_certificate() {
 
     let paths = [manifest("a", "x"), manifest("a", image.digest()), blob("a", image.layers()[0].digest())];
     for when in ["before it is cached", "when it is cached"] {
-        // Often enough to open a circuit breaker.
+        // Often enough for an upstream to count as failing.
         for path in paths.iter().cycle().take(18) {
             let answer = gateway.get_url(&gateway.url(path).replace("container/1/", "container/2/")).await;
             assert_eq!(answer.status.as_u16(), 502, "{path}, {when}");

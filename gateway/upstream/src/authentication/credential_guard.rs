@@ -80,7 +80,7 @@ impl RefusedCredentials {
 /// Identifies the stored credentials of an upstream.
 #[derive(Debug, Clone)]
 pub(crate) struct UpstreamAccount {
-    source: SourceId,
+    pub(super) source: SourceId,
     upstream: UpstreamId,
     pub(crate) group: GroupId,
     name: String,
@@ -206,6 +206,21 @@ impl CredentialGuard {
         }
 
         Ok(slot)
+    }
+
+    /// Frees the `slot` of a request once it has met `silence`, so that requests that hang do not block all others. A
+    /// password that has never been accepted keeps its slot, because the upstream may be delaying a rejection. Never returns.
+    pub(crate) async fn release_after(
+        &self,
+        silence: impl Future<Output = ()>,
+        source: &SourceId,
+        slot: &mut Option<Slot>,
+    ) -> ! {
+        if slot.is_some() {
+            silence.await;
+            slot.take_if(|_| self.is_accepted(source));
+        }
+        std::future::pending().await
     }
 
     /// After an upstream has denied access to a repository, checks whether the password is wrong. `sign_in` must try

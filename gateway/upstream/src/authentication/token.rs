@@ -7,9 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{ACCEPT, AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use roadstead_base::config::Timeouts;
 use roadstead_base::http_exchange::{HttpExchange, HttpRequest, HttpResponse, ReferredBy};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
-use roadstead_base::limits::concurrency::SourceLimits;
+use roadstead_base::limits::concurrency::{Requester, Requesters, SourceLimits};
 use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamView;
@@ -26,6 +27,7 @@ use url::Url;
 use super::credential_guard::{CredentialGuard, UpstreamAccount};
 use super::realm::may_see_credentials;
 use crate::error::{Result, UpstreamAnswer, UpstreamFault};
+use crate::health::account::HealthRecords;
 use crate::passwords::Passwords;
 use crate::protocol::challenge::{Challenge, SentChallenge};
 use crate::protocol::deadline::Deadline;
@@ -88,11 +90,12 @@ pub(crate) struct UpstreamTokens {
     exchange: Arc<dyn HttpExchange>,
     clock: Arc<dyn Clock>,
     cache: TtlCache<TokenKey, HeaderValue>,
-    /// Requests share a fetch only with attempts of the same number, so that a second attempt does not wait for the
-    /// fetch in which the first one is stuck.
-    flights: SingleFlight<(TokenKey, usize), TokenFetchResult>,
-    /// Time limit of a token request.
-    pub(crate) timeout: Duration,
+    /// Requests share only a fetch that has just begun, so that a second attempt does not wait for the fetch in which
+    /// the first one is stuck.
+    flights: SingleFlight<TokenKey, TokenFetchResult>,
+    /// A token request may take as long as any other answer.
+    pub(crate) timeouts: Timeouts,
+    health: Arc<HealthRecords>,
     buffers: Arc<BufferBudget>,
     guard: Arc<CredentialGuard>,
     pub(crate) passwords: Arc<Passwords>,
@@ -135,24 +138,16 @@ impl UpstreamTokens {
     pub(crate) fn new(
         requests: Arc<SourceLimits>,
         exchange: Arc<dyn HttpExchange>,
-        clock: Arc<dyn Clock>,
-        timeout: Duration,
+        health: Arc<HealthRecords>,
+        timeouts: Timeouts,
         guard: Arc<CredentialGuard>,
         buffers: Arc<BufferBudget>,
         passwords: Arc<Passwords>,
     ) -> Arc<Self> {
+        let clock = Arc::clone(&health.clock);
         let cache = TtlCache::weighed(limits::TOKENS_MEMORY, Arc::clone(&clock), weight);
-        Arc::new(Self {
-            requests,
-            exchange,
-            clock,
-            cache,
-            flights: SingleFlight::default(),
-            timeout,
-            buffers,
-            guard,
-            passwords,
-        })
+        let flights = SingleFlight::shared_for(timeouts.stale / 2);
+        Arc::new(Self { requests, exchange, clock, cache, flights, timeouts, health, buffers, guard, passwords })
     }
 
     /// Builds the `Authorization` header that answers a challenge. If the registry has just rejected a token, the
@@ -164,7 +159,6 @@ impl UpstreamTokens {
         sent: &SentChallenge,
         scope: &str,
         refused: Option<&Authorization>,
-        attempt: usize,
         deadline: &Deadline,
     ) -> Result<UpstreamAnswer<Authorization>> {
         let fresh = |header| Authorization { header, answers: sent.clone(), cached_at: None };
@@ -185,14 +179,13 @@ impl UpstreamTokens {
         let requester = (view.upstream.group, settings.url.origin());
         let key = TokenKey { requester, realm, service, scope: scope.to_owned(), identity };
 
-        // The cached token is removed only if it is the one that the registry refused. If many requests were refused
-        // with the same token, only the first of them therefore fetches a new one.
-        if refused.is_some_and(|refused| self.cache.get(&key).as_ref() == Some(&refused.header)) {
-            self.cache.remove(&key);
-        }
-
+        // A refused token stays in the cache until it is replaced. It may well be good for other requests, which matters
+        // if the token service fails. Of many requests that were refused with it, only the first fetches a new one.
         let cached = || {
             let token = self.cache.last(&key).filter(|token| token.is_valid(self.clock.monotonic()))?;
+            if refused.is_some_and(|refused| refused.header == token.answer) {
+                return None;
+            }
             Some(UpstreamAnswer::Here(Authorization { cached_at: Some(token.at), ..fresh(token.answer) }))
         };
         if let Some(token) = cached() {
@@ -201,12 +194,15 @@ impl UpstreamTokens {
 
         let account = UpstreamAccount::of(view);
         let is_guarded = credentials.is_some() && !is_test;
-        let slot = if is_guarded { Some(self.guard.password_slot(&account, deadline).await?) } else { None };
+        let mut slot = if is_guarded { Some(self.guard.password_slot(&account, deadline).await?) } else { None };
         let turn = deadline.turn(&self.requests, &view.source).await?;
 
         // Another request may have fetched the token while this one was queued behind the concurrency limits.
         if let Some(token) = cached() {
             return Ok(token);
+        }
+        if !is_test && let Some(pause) = self.health.token_pause(view) {
+            return Err(pause);
         }
 
         if let Ok(realm) = key.realm.parse() {
@@ -231,11 +227,22 @@ impl UpstreamTokens {
             return Ok(answer.map(fresh));
         }
 
-        let flight = self.flights.run((fetch.key.clone(), attempt), move || async move {
-            // The slots of the concurrency limits are moved into the shared token request. They are thus held until it
-            // ends, even if all waiting clients have disconnected.
-            let _slots = (slot, turn);
-            fetch.fetch_for_repository().await
+        let record = self.health.token_recorder(view);
+        let requester = Requester::background(view.upstream.group);
+        let flight = self.flights.run_for(requester, fetch.key.clone(), move |requesters: Requesters| async move {
+            // The slots of the concurrency limits are moved into the shared token request. One with a password goes on
+            // when nobody waits for it, because a rejection has to be noticed.
+            let _turn = turn;
+            let UpstreamTokens { guard, timeouts, .. } = &*fetch.tokens;
+            let silence = tokio::time::sleep(timeouts.patience());
+            let answer = tokio::select! {
+                biased;
+                answer = fetch.fetch_for_repository() => answer,
+                () = requesters.all_left(), if !is_guarded => return Err(UpstreamFault::timeout(timeouts.stale)),
+                never = guard.release_after(silence, &fetch.account.source, &mut slot) => never,
+            };
+            record(answer.as_ref().err());
+            answer
         });
         let (answer, _) = flight.await.map_err(|_| UpstreamFault::bad_answer("the token request was abandoned"))?;
         Ok(answer?.map(fresh))
@@ -370,7 +377,7 @@ impl TokenFetch {
         let buffer = Buffer::new(&self.tokens.buffers, BufferOwner::Group(self.account.group));
         // The body has a time limit too: all requests that need this token are waiting, and a slow trickle of bytes
         // never reaches the idle timeout.
-        let deadline = Deadline::after(self.tokens.timeout);
+        let deadline = Deadline::after(self.tokens.timeouts.answer);
         deadline.waits_for(&url);
         if response.status != StatusCode::OK {
             let now = self.tokens.clock.now();
@@ -405,7 +412,7 @@ impl TokenFetch {
                 url: chain.url.clone(),
                 headers,
                 body: None,
-                timeout: self.tokens.timeout,
+                timeout: self.tokens.timeouts.answer,
                 bulk: false,
                 referred_by: chain.referred_by,
                 group: Some(self.account.group),

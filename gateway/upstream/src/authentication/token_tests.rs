@@ -81,13 +81,13 @@ fn tokens(exchange: &Arc<Redirecting>) -> (Arc<UpstreamTokens>, Arc<SourceLimits
     let requests = Arc::new(SourceLimits::new(2, 1, 1));
     let clock = Arc::new(ManualClock::at(Timestamp(1)));
     let metrics = UpstreamMetrics::default();
-    let (guard, _refusals) = CredentialGuard::new(Arc::clone(&clock) as Arc<_>, metrics);
+    let (guard, _refusals) = CredentialGuard::new(Arc::clone(&clock) as Arc<_>, metrics.clone());
     let passwords = Passwords::new(Arc::clone(exchange) as _, clock.clone(), None, Box::new(|_| false));
     let tokens = UpstreamTokens::new(
         Arc::clone(&requests),
         Arc::clone(exchange) as _,
-        clock,
-        Duration::from_secs(1),
+        Arc::new(HealthRecords::new(metrics, clock)),
+        Timeouts::default(),
         Arc::new(guard),
         Arc::default(),
         passwords,
@@ -116,7 +116,7 @@ async fn a_token_request_waits_for_its_turn() {
     let deadline = Deadline::after(Duration::from_secs(1));
     let other = deadline.turn(&requests, &view.source).await.unwrap();
     let realm = challenge_of(ReferredBy(None));
-    let mut answer = Box::pin(tokens.answer(&view, &realm, "a", None, 0, &deadline));
+    let mut answer = Box::pin(tokens.answer(&view, &realm, "a", None, &deadline));
     assert!(tokio::time::timeout(Duration::from_millis(1), &mut answer).await.is_err());
     drop(other);
     assert!(matches!(answer.await, Ok(UpstreamAnswer::Here(_))));
@@ -129,7 +129,7 @@ async fn a_redirect_is_attributed_to_the_server_that_sent_it() {
     let registry = ReferredBy(Some([192, 0, 2, 1].into()));
     let realm = challenge_of(registry);
     let deadline = Deadline::after(Duration::from_secs(1));
-    let answer = tokens.answer(&view, &realm, "a", None, 0, &deadline).await;
+    let answer = tokens.answer(&view, &realm, "a", None, &deadline).await;
     assert!(matches!(answer, Ok(UpstreamAnswer::Here(_))));
     assert_eq!(*exchange.0.lock().unwrap(), [Some(registry), Some(ReferredBy(Some([192, 0, 2, 2].into())))]);
 }

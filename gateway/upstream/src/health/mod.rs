@@ -1,9 +1,9 @@
-//! Whether an upstream may be asked now: its faults, and how much of its rate limit is left.
+//! What is known about each upstream: whether it is failing, and which pauses it has asked for.
 
-pub(crate) mod circuit_breaker;
+pub mod account;
 pub mod cluster_failures;
+pub(crate) mod failures;
 pub(crate) mod rate_budget;
 pub(crate) mod rate_limits;
-pub mod source;
 pub(crate) mod subject;
-mod tally;
+mod unattended;

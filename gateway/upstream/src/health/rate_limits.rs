@@ -9,26 +9,30 @@
 //! - *Revalidations* pause after three refusals in a row, for `Retry-After` or a second, and while a pull is waiting for
 //!   its turn. Refusals in three namespaces pause those of the whole upstream.
 //! - *Other requests* take turns to try again, until one of them is served. If waiting is pointless, they are refused.
+//!
+//! The limit of a token service pauses only the requests for new tokens.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_base::memory::ttl_cache::Timed;
-use roadstead_proto::limits;
 use roadstead_proto::time::Monotonic;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::Instant;
 
-use super::circuit_breaker::{ATTEMPTS, PROBE_INTERVAL, SCOPES_MAX};
-use super::subject::{Place, Scope};
-use super::tally::Tally;
-use crate::error::UpstreamFault;
+use super::subject::{Place, SCOPES_MAX, Scope};
+use crate::error::{LimitScope, UpstreamFault};
 use crate::request_kind::RequestKind;
 
 /// How long a request without a fallback keeps trying at a rate limit.
 pub(crate) const LIMIT_PATIENCE: Duration = Duration::from_secs(5);
+/// The longest pause, even if the upstream's `Retry-After` is longer. One request an hour does no harm, and notices if
+/// the limit was lifted early.
+pub(crate) const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
+/// The refusals in a row that pause revalidations, or requests for tokens.
+const REFUSALS: usize = 3;
 /// The pause of revalidations without `Retry-After`. A limit by the second has ended by then.
 const REVALIDATION_PAUSE: Duration = Duration::from_secs(1);
 /// The time between the turns of the requests that are waiting in a namespace.
@@ -41,19 +45,23 @@ struct Limit {
     pause: Timed<UpstreamFault>,
     /// Whether the pause is too long to wait for.
     is_lasting: bool,
-    /// The revalidations that were refused in a row.
-    refusals: Tally<ATTEMPTS, 1>,
+    /// The namespaces of the revalidations that were refused in a row. For the whole upstream, each counts once.
+    refusals: Vec<u64>,
     next_turn: Option<Instant>,
     ended: Arc<Notify>,
 }
 
 impl Limit {
     fn is_recent(&self, now: Monotonic) -> bool {
-        now < self.pause.until().after(PROBE_INTERVAL)
+        now < self.pause.until().after(LIMIT_PATIENCE)
+    }
+
+    fn is_refused_in_a_row(&self) -> bool {
+        self.refusals.len() == REFUSALS
     }
 
     fn pause_for(&mut self, fault: &UpstreamFault, ttl: Duration, now: Monotonic) {
-        let ttl = ttl.min(limits::BREAKER_RETRY_AFTER_MAX).max(self.pause.until().since(now));
+        let ttl = ttl.min(RETRY_AFTER_MAX).max(self.pause.until().since(now));
         self.pause = Timed { answer: fault.clone(), at: now, ttl };
     }
 
@@ -93,7 +101,7 @@ impl RateLimits {
         Some(self.limits.entry((kind, scope)).or_insert_with(|| Limit {
             pause: Timed { answer: fault.clone(), at: now, ttl: Duration::ZERO },
             is_lasting: false,
-            refusals: Tally::default(),
+            refusals: Vec::new(),
             next_turn: None,
             ended: Arc::default(),
         }))
@@ -107,7 +115,7 @@ impl RateLimits {
     pub(super) fn refusal(&self, kind: RequestKind, place: Place, now: Monotonic) -> Option<UpstreamFault> {
         let refuses = |limit: &&Limit| {
             if kind.is_revalidation() {
-                limit.pause.is_valid(now) || (limit.refusals.is_full() && self.waiting_pulls > 0)
+                limit.pause.is_valid(now) || (limit.is_refused_in_a_row() && self.waiting_pulls > 0)
             } else {
                 limit.pause.is_valid(now) && limit.is_lasting
             }
@@ -134,9 +142,12 @@ impl RateLimits {
     ) {
         for scope in scopes(place) {
             let Some(limit) = self.entry(kind, scope, fault, now) else { continue };
-            limit.refusals.add((scope == Scope::Upstream).then_some(place.namespace), 1);
+            if !limit.is_refused_in_a_row() && (scope != Scope::Upstream || !limit.refusals.contains(&place.namespace))
+            {
+                limit.refusals.push(place.namespace);
+            }
 
-            if limit.refusals.is_full() {
+            if limit.is_refused_in_a_row() {
                 limit.pause_for(fault, fault.retry_after().unwrap_or_default().max(REVALIDATION_PAUSE), now);
                 self.paused_revalidations_at = Some(now);
             } else {
@@ -161,7 +172,7 @@ impl RateLimits {
         };
 
         limit.is_lasting = is_lasting || (limit.is_lasting && limit.pause.is_valid(now));
-        let without_header = if is_lasting { PROBE_INTERVAL } else { Duration::ZERO };
+        let without_header = if is_lasting { LIMIT_PATIENCE } else { Duration::ZERO };
         limit.pause_for(fault, fault.retry_after().unwrap_or(without_header), now);
         if limit.is_lasting {
             return None;
@@ -194,4 +205,54 @@ impl RateLimits {
 
 fn scopes(place: Place) -> [Scope; 2] {
     [Scope::Namespace(place.namespace), Scope::Upstream]
+}
+
+/// The refusals of an account's token service.
+#[derive(Debug, Default)]
+pub(super) struct TokenLimit {
+    refusals: usize,
+    pause: Option<Timed<UpstreamFault>>,
+    /// The end of the pause that the service has requested from this gateway.
+    requested_until: Monotonic,
+}
+
+impl TokenLimit {
+    /// Records the outcome of a request for a token.
+    pub(super) fn record(&mut self, fault: Option<&UpstreamFault>, now: Monotonic) {
+        let Some(fault) = fault.filter(|fault| fault.limit() == Some(LimitScope::Tokens)) else {
+            self.refusals = 0;
+            return;
+        };
+
+        self.refusals += 1;
+        if let Some(wait) = fault.retry_after().map(|wait| wait.min(RETRY_AFTER_MAX)) {
+            self.requested_until = now.after(wait);
+            self.pause_for(fault, wait, now);
+        } else if self.refusals >= REFUSALS {
+            self.pause_for(fault, REVALIDATION_PAUSE, now);
+        }
+    }
+
+    pub(super) fn pause_for(&mut self, fault: &UpstreamFault, ttl: Duration, at: Monotonic) {
+        if self.pause.as_ref().is_none_or(|pause| pause.until() < at.after(ttl)) {
+            self.pause = Some(Timed { answer: fault.clone(), at, ttl });
+        }
+    }
+
+    fn running_pause(&self, now: Monotonic) -> Option<&Timed<UpstreamFault>> {
+        self.pause.as_ref().filter(|pause| pause.is_valid(now))
+    }
+
+    /// The error with which a request for a token would be refused now, if there is one.
+    pub(super) fn refusal(&self, now: Monotonic) -> Option<UpstreamFault> {
+        self.running_pause(now).map(|pause| pause.answer.clone().paused(pause.until().since(now)))
+    }
+
+    pub(super) fn paused_since(&self, now: Monotonic) -> Option<Monotonic> {
+        self.running_pause(now).map(|pause| pause.at)
+    }
+
+    pub(super) fn requested_wait(&self, now: Monotonic) -> Option<Duration> {
+        (now < self.requested_until).then(|| self.requested_until.since(now))
+    }
 }

@@ -52,7 +52,7 @@ impl RequestCounter {
         Self { sink, clock, registry: requester.registry, upstream, client: requester.client.clone() }
     }
 
-    /// Counts a request that was not sent because the circuit breaker is open.
+    /// Counts a request that was not sent because the upstream has asked for a pause.
     pub(crate) fn paused(&self) {
         self.add_total(Counts { paused_requests: 1, ..Counts::default() });
     }

@@ -1,5 +1,5 @@
-//! The tables that say what an error response means. Apart from each table's last row, no two rows match the same
-//! response, so their order does not matter.
+//! The tables that say what an error response means. Apart from each table's last row, no two rows give the same
+//! response different meanings, so their order does not matter.
 
 use http::StatusCode;
 
@@ -91,6 +91,13 @@ macro_rules! name_error {
     };
 }
 
+/// A pattern for the bodies that deny access. Harbor and Artifactory say `UNAUTHORIZED` to an account that is signed in.
+macro_rules! denial {
+    () => {
+        Code::Denied | Code::Unauthorized
+    };
+}
+
 pub(super) fn is_limit(status: StatusCode, code: Code) -> bool {
     matches!((status.as_u16(), code), (429, _) | (400 | 403, Code::Limit))
 }
@@ -101,9 +108,9 @@ pub(super) fn at_repository(status: StatusCode, code: Code, header: Header, sign
     Meaning::Miss(match (status.as_u16(), code, header, signed_in) {
         (400,       name_error!(), Header::None | Header::RetryAfter, _)     => NotFound,
         (401,       plain!(),      Header::Challenge,                 _)     => Denied,
-        (401,       Code::Denied,  Header::None | Header::RetryAfter, _)     => Denied,
-        (403,       Code::Denied,  Header::None | Header::RetryAfter, false) => Denied,
-        (403,       Code::Denied,  Header::None | Header::RetryAfter, true)  => Forbidden,
+        (401,       denial!(),     Header::None | Header::RetryAfter, _)     => Denied,
+        (403,       denial!(),     Header::None | Header::RetryAfter, false) => Denied,
+        (403,       denial!(),     Header::None | Header::RetryAfter, true)  => Forbidden,
         (404 | 410, plain!(),      Header::None,                      _)     => NotFound,
         _ => return Meaning::Fault,
     })
@@ -116,17 +123,18 @@ pub(super) fn at_token_endpoint(status: StatusCode, code: Code, signed_in: bool)
     let withdrawn = if signed_in { Forbidden } else { TokenDenied };
 
     Meaning::Miss(match (status.as_u16(), code) {
-        (400, name_error!())                                     => NotFound,
-        (400, Code::Denied | Code::Unauthorized | Code::Other)   => rejected,
-        (403, Code::Denied | Code::Unauthorized | name_error!()) => withdrawn,
-        (403, Code::Other)                                       => rejected,
-        (404, Code::UnknownName)                                 => NotFound,
-        (404, Code::Denied | Code::Unauthorized | Code::Other)   => rejected,
-        (404, Code::UnknownContent | Code::Invalid)              => rejected,
+        (400, name_error!())                        => NotFound,
+        (400, denial!() | Code::Other)              => rejected,
+        (401, _) if !signed_in                      => TokenDenied,
+        (403, denial!() | name_error!())            => withdrawn,
+        (403, Code::Other)                          => rejected,
+        (404, Code::UnknownName)                    => NotFound,
+        (404, denial!() | Code::Other)              => rejected,
+        (404, Code::UnknownContent | Code::Invalid) => rejected,
         // 408 is a timeout, 429 is a limit, and 412 and 451 are the denials of a policy.
         (
             401 | 402 | 405..=407 | 409..=411 | 413..=428 | 430..=450 | 452..=499,
-            Code::Denied | Code::Unauthorized | Code::Other | name_error!(),
+            denial!() | Code::Other | name_error!(),
         ) => rejected,
         _ => return Meaning::Fault,
     })

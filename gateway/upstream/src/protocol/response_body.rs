@@ -1,66 +1,13 @@
-//! Helpers for response bodies. One reads a body up to a size limit. Another tells the circuit breaker whether a body
-//! arrived completely.
-
-use std::pin::Pin;
-use std::task::{Context, Poll};
+//! Reads response bodies up to a size limit.
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use futures::stream::{BoxStream, Stream};
 use http::header::CONTENT_ENCODING;
-use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
+use roadstead_base::http_exchange::HttpResponse;
 use roadstead_base::limits::buffer_memory::Buffer;
 
-use super::deadline::Deadline;
 use super::headers::{content_length, header};
 use crate::error::{Result, UpstreamFault, transport_fault};
-use crate::health::source::{Outcome, RequestGuard};
-
-type Body = BoxStream<'static, Result<Bytes, ExchangeError>>;
-
-/// Wraps a response body, and tells the circuit breaker whether it arrived completely. A body that stalls counts as a
-/// failure of the upstream.
-pub(crate) struct TrackedBody {
-    body: Body,
-    guard: Option<RequestGuard>,
-    deadline: Deadline,
-}
-
-impl TrackedBody {
-    pub(crate) fn new(body: Body, guard: RequestGuard, deadline: Deadline) -> Self {
-        Self { body, guard: Some(guard), deadline }
-    }
-
-    fn finish(&mut self, result: Result<()>) {
-        if let Some(guard) = self.guard.take() {
-            guard.finish(result.as_ref().map_or_else(Outcome::Failed, |()| Outcome::Served));
-        }
-    }
-}
-
-impl Stream for TrackedBody {
-    type Item = Result<Bytes, ExchangeError>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let next = self.body.as_mut().poll_next(context);
-        match &next {
-            Poll::Ready(None) => self.finish(Ok(())),
-            Poll::Ready(Some(Err(error))) => self.finish(Err(transport_fault(error.clone()))),
-            _ => {}
-        }
-        next
-    }
-}
-
-impl Drop for TrackedBody {
-    fn drop(&mut self) {
-        // A body that is dropped after the deadline counts as a timeout of the upstream. An earlier drop only means
-        // that the reader no longer needs the body.
-        if self.deadline.remaining().is_zero() {
-            self.finish(Err(self.deadline.over()));
-        }
-    }
-}
 
 /// Reads a body of at most `max` bytes and checks it against `Content-Length`. `content` is what error messages call
 /// the body, such as "token".

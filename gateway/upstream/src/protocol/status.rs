@@ -157,7 +157,7 @@ impl StatusResponse {
         } else {
             UpstreamFault::Status { status, retry_after, explanation }
         };
-        if matches!(self.responder, Responder::TokenEndpoint(_)) { fault.for_whole_upstream() } else { fault }
+        if matches!(self.responder, Responder::TokenEndpoint(_)) { fault.of_token_service() } else { fault }
     }
 
     /// Classifies the error response to a manifest, blob or list request as "not found or no access" (`Ok`) or as a
@@ -221,7 +221,7 @@ impl StatusResponse {
             _ if sent_password && self.may_refuse_password() => Err(self.credentials_refused()),
             (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.challenge),
             // A 412 or 451 for `/v2/` is an ordinary fault and not a policy denial, because the request names no image.
-            _ if !self.status.is_success() => Err(self.unexpected_status().for_whole_upstream()),
+            _ if !self.status.is_success() => Err(self.unexpected_status()),
             _ if self.body.is_page && !self.has_api_version => Err(web_page()),
             _ => Ok(None),
         }

@@ -1,4 +1,4 @@
-//! Requests for ranges of a blob that is being downloaded. They only save time, so their faults do not count for the circuit breaker.
+//! Requests for ranges of a blob that is being downloaded. They only save time, so their faults do not count against the upstream.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::blob_requests::parse_content_range;
 use super::send::{FinalHop, UpstreamRequest};
 use crate::client::{Hop, RANGES_PAUSE, UpstreamClient};
 use crate::error::UpstreamAnswer;
-use crate::health::source::Circuit;
+use crate::health::account::Circuit;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
 use crate::request_kind::RequestKind;
@@ -109,7 +109,7 @@ impl RangeSource<ExchangeError> for BlobRanges {
         })?;
 
         if self.is_at_registry() {
-            client.health.record_rate_budget(view, &response.headers, client.clock.monotonic());
+            client.health.record_rate_budget(view, &response.headers);
         }
 
         if !is_range(&response, &range, self.size) {
@@ -132,8 +132,8 @@ impl RangeSource<ExchangeError> for BlobRanges {
 
     fn allows_parallel(&self) -> bool {
         let Self { client, view, .. } = self;
-        let is_limit_near =
-            self.is_at_registry() && (client.is_rate_budget_low(view) || client.has_pause(view, Circuit::Blobs));
+        let is_limit_near = self.is_at_registry()
+            && (client.is_rate_budget_low(view) || client.health.has_limit(view, Circuit::Blobs, None));
         !is_limit_near && client.without_ranges.get(&view.source).is_none()
     }
 }

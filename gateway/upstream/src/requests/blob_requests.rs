@@ -11,12 +11,14 @@ use futures::StreamExt as _;
 use http::header::{ACCEPT_RANGES, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderValue, StatusCode};
 use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
+use roadstead_base::limits::concurrency::Requester;
 use roadstead_base::oci::manifest;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::RepositoryName;
 
+use super::pacing::RequestHash;
 use super::send::{FinalHop, UpstreamRequest};
 use crate::client::UpstreamClient;
 use crate::error::{MissKind, UpstreamAnswer, UpstreamFault, UpstreamMiss};
@@ -109,6 +111,18 @@ pub async fn get(
     };
 
     Ok(UpstreamAnswer::Here(BlobBody { offset, size, body, is_from_upstream: true, ranges_at }))
+}
+
+/// Records that a blob has turned out to be damaged, as `cause` describes.
+pub fn record_damage(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    (repository, digest): (&RepositoryName, &Digest),
+    requester: &Requester,
+    cause: String,
+) {
+    let request = RequestHash::new(view, RequestKind::BlobGet, repository, (&format!("blobs/{digest}"), None));
+    client.record_damage(view, request, requester, &UpstreamFault::Damaged(cause));
 }
 
 /// Asks whether the repository has a blob, without downloading it: first by HEAD, then by a GET of one byte.

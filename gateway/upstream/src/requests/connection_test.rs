@@ -2,8 +2,8 @@
 //! has just entered.
 //!
 //! The test works like `docker login`. It requests `/v2/`, and answers the challenge: at the token endpoint, or by requesting
-//! `/v2/` with the password. That needs no image, so that a missing one is not mistaken for a wrong password. It uses neither the
-//! token cache nor the circuit breakers, because only the upstream's current answer counts.
+//! `/v2/` with the password. That needs no image, so that a missing one is not mistaken for a wrong password. It ignores cached
+//! tokens and pauses, because only the upstream's current answer counts.
 //!
 //! Most registries redirect requests for layers to another host, which a firewall may block. So the test also requests one byte of a
 //! layer, if it knows one.
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use crate::authentication::credential_guard::{UNSAVED_UPSTREAM, UpstreamAccount};
 use crate::client::{Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault};
-use crate::health::source::Circuit;
+use crate::health::account::Circuit;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::error_context::host_of;
 use crate::request_kind::{Purpose, RequestKind};
@@ -40,7 +40,7 @@ const CONNECTION_TEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The deadline of a connection test for a group that starts now.
 pub fn deadline(client: &UpstreamClient, group: GroupId) -> Deadline {
     let requesters = Requesters::new(Requester::background(group));
-    Deadline::of(&requesters, CONNECTION_TEST_TIMEOUT.min(client.tokens.timeout))
+    Deadline::of(&requesters, CONNECTION_TEST_TIMEOUT.min(client.tokens.timeouts.answer))
 }
 
 /// Why a connection test failed.
@@ -61,8 +61,8 @@ pub enum FailedHost {
     Layers(String),
 }
 
-/// Tests the connection to an upstream, and returns the host that has sent the layer. A success ends the pauses that
-/// earlier failures caused, at all gateways. A failed sign-in with the stored settings is recorded like that of a pull.
+/// Tests the connection to an upstream, and returns the host that has sent the layer. A success ends the pause after a
+/// rejected password, at all gateways. A failed sign-in with the stored settings is recorded like that of a pull.
 pub async fn run(
     client: &UpstreamClient,
     view: &UpstreamView,
@@ -74,7 +74,7 @@ pub async fn run(
     if let Err(fault) = result.unwrap_or_else(|_| Err(deadline.over())) {
         if view.upstream.id != UNSAVED_UPSTREAM {
             client.guard.record(&UpstreamAccount::of(view), &Err::<(), _>(fault.clone()));
-            client.health.record_failed_test(view, &fault, client.clock.monotonic());
+            client.health.record_error(view, &fault);
         }
 
         let registry_host = host_of(&view.upstream.settings.url.api(""));
@@ -90,7 +90,7 @@ pub async fn run(
         Some(layer) => request_first_byte(client, view, layer, deadline).await?,
         None => None,
     };
-    client.health.record_recovery(view, client.clock.monotonic());
+    client.health.record_recovery(view);
     Ok(layer_host)
 }
 
@@ -107,7 +107,7 @@ async fn request_first_byte(
     request.purpose = Purpose::Pull;
     request.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
 
-    let answer = deadline.limit(request.exchange(client, view, 0)).await.flatten();
+    let answer = deadline.limit(request.exchange(client, view, deadline)).await.flatten();
     match answer {
         Ok(UpstreamAnswer::Here(_)) => Ok(deadline.host()),
         Err(fault) if request.is_redirected.load(Ordering::Relaxed) => {
@@ -140,7 +140,7 @@ pub async fn probe(client: &UpstreamClient, view: &UpstreamView, deadline: &Dead
 
 /// Requests `/v2/` without credentials, for the `Date` of the response. An upstream that has asked for a pause gets no request.
 pub async fn ask_for_time(client: &UpstreamClient, view: &UpstreamView) {
-    if !client.has_pause(view, Circuit::Manifests) {
+    if !client.health.has_limit(view, Circuit::Manifests, None) {
         let deadline = deadline(client, view.upstream.group);
         drop(tokio::time::timeout(deadline.remaining(), ping(client, view, None, &deadline)).await);
     }
@@ -158,14 +158,13 @@ async fn sign_in_once(
     }
 
     let Some(challenge) = ping(client, view, None, deadline).await? else { return Ok(()) };
-    let refused = Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None));
     // The upstream's credentials are not for the target of a redirect.
     if !challenge.is_own {
-        return refused;
+        return Err(UpstreamFault::moved_to(&deadline.host().unwrap_or_default()));
     }
 
     *at = FailedHost::Registry;
-    let answer = client.tokens.answer(view, &challenge, "", None, 0, deadline).await?;
+    let answer = client.tokens.answer(view, &challenge, "", None, deadline).await?;
     let UpstreamAnswer::Here(sent) = answer else { return Ok(()) };
     // A token need not be valid for `/v2/`, so only a password is checked there.
     if !sent.is_password() {
@@ -173,5 +172,5 @@ async fn sign_in_once(
     }
 
     let is_challenged_again = ping(client, view, Some(&sent), deadline).await?.is_some();
-    if is_challenged_again { refused } else { Ok(()) }
+    if is_challenged_again { Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None)) } else { Ok(()) }
 }

@@ -18,6 +18,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::manifest_requests::{self, FetchedManifest, Known, KnownMiss};
+use super::pacing::RequestHash;
 use super::referrers_index;
 use super::send::UpstreamRequest;
 use super::tag_list_filter::TagListFilter;
@@ -30,6 +31,7 @@ use crate::protocol::response_body::read_filtered;
 use crate::protocol::status::web_page;
 use crate::request_kind::{Purpose, RequestKind};
 
+const TAGS_PATH: &str = "tags/list";
 /// Tags requested per page. Docker Hub and Quay return at most 100, others any number.
 const TAGS_PAGE: usize = 1000;
 /// Most tags of one repository. The largest public ones have tens of thousands. A tag takes about 50 bytes of memory.
@@ -97,14 +99,31 @@ pub async fn tags(
     repository: &RepositoryName,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<Vec<Tag>>> {
+    let query = format!("n={TAGS_PAGE}");
+    let first_page = RequestHash::new(view, RequestKind::TagsList, repository, (TAGS_PATH, Some(&query)));
+    let began = client.clock.monotonic();
+
+    // The fault of a body or of a later page counts for the whole list.
+    tag_pages(client, view, repository, query, deadline).await.inspect_err(|fault| {
+        client.pacing.record(first_page, fault, client.clock.monotonic().since(began), false);
+    })
+}
+
+async fn tag_pages(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    first_query: String,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<Vec<Tag>>> {
     let mut tags = Vec::new();
     let mut total_bytes = 0;
     let mut unfiltered_bytes = 0;
     let mut visited = VisitedPages::default();
-    let mut query = Some(visited.visit(format!("n={}", TAGS_PAGE))?);
+    let mut query = Some(visited.visit(first_query)?);
 
     loop {
-        let mut request = UpstreamRequest::new(RequestKind::TagsList, repository, "tags/list".to_owned(), deadline);
+        let mut request = UpstreamRequest::new(RequestKind::TagsList, repository, TAGS_PATH.to_owned(), deadline);
         request.query = query.take();
         let is_first_page = total_bytes == 0;
         let has_page_size = is_first_page && request.query.is_some();

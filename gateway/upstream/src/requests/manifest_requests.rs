@@ -50,8 +50,7 @@ pub struct ManifestHead {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Known {
     /// Whether the pull can be answered from the cache if the request fails. The request is then a revalidation: it
-    /// gets a second attempt beside it if it is overdue, and is refused at once while [`UpstreamClient::failure`] reports
-    /// a fault, unless it can show whether that has ended.
+    /// gets a second attempt beside it if it is overdue, and gives way at a rate limit.
     pub has_fallback: bool,
     pub miss: Option<KnownMiss>,
 }
@@ -98,15 +97,21 @@ async fn get_once(
     let known_digest = reference.digest().or(stated_digest.as_ref());
     let is_complete = |bytes: &[u8]| known_digest.is_some_and(|known| Digest::of(known.algorithm(), bytes) == *known);
     let read = read_verifiable_body(response, client.buffer(view), limits::MANIFEST_MAX_BYTES, "manifest", is_complete);
-    let bytes = tokio::time::timeout(deadline.remaining(), read).await.map_err(|_| deadline.over())??;
+    let bytes = tokio::time::timeout(deadline.remaining(), read).await.unwrap_or_else(|_| Err(deadline.over()));
+    let bytes = bytes.inspect_err(|fault| {
+        if request.is_failure(fault) {
+            client.health.record_error(view, fault);
+        }
+    })?;
     client.metrics.received(view.upstream.id, bytes.len() as u64);
     if manifest::is_signed_schema_1(&bytes) {
         return Err(UpstreamFault::Denied(Box::new(signed_schema_1())));
     }
 
     let damaged = |cause: String| {
-        client.count_damage(view, &deadline.initiator());
-        UpstreamFault::Damaged(cause)
+        let fault = UpstreamFault::Damaged(cause);
+        client.record_damage(view, request.hash(view), &deadline.initiator(), &fault);
+        fault
     };
     // The body is checked against the upstream's `Docker-Content-Digest`. Clients cannot do that themselves, because
     // they see only the digest that the gateway computes.

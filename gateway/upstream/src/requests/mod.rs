@@ -6,6 +6,7 @@ pub mod connection_test;
 pub mod first_request;
 pub mod list_requests;
 pub mod manifest_requests;
+pub mod pacing;
 pub mod referrers_index;
 mod repeats;
 mod send;

@@ -2,10 +2,11 @@
 //!
 //! Many failures are over in a moment: GHCR asks for waits of a millisecond, and a load balancer answers 503 while one
 //! server restarts. Clients such as containerd ride these out when they pull directly, by retrying at once. Through the
-//! gateway they would get a 502 that they do not retry, or an old image, so the gateway does it for them. A request that
-//! begins while the upstream is failing is sent only once.
+//! gateway they would get a 502 that they do not retry, or an old image, so the gateway does it for them. A request is
+//! not repeated if the upstream has been failing since before it began.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::Fuse;
@@ -17,17 +18,19 @@ use tracing::debug;
 
 use super::send::{RequestResult, UpstreamRequest};
 use crate::client::UpstreamClient;
-use crate::error::UpstreamFault;
-use crate::health::circuit_breaker::{ATTEMPTS, is_outage};
+use crate::error::{LimitScope, UpstreamFault};
+use crate::health::account::RequestGuard;
 use crate::health::rate_limits::LIMIT_PATIENCE;
-use crate::health::source::RequestGuard;
+use crate::protocol::deadline::Deadline;
 use crate::request_kind::{Purpose, RequestKind};
 
+/// The attempts of a request that keeps failing.
+const ATTEMPTS: usize = 3;
 /// The pause before the first repeat. It doubles with each further one, up to [`BACKOFF_MAX`].
 const FIRST_REPEAT_PAUSE: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The longest `Retry-After` that is waited for after a server error, or by a revalidation.
-const REPEAT_PAUSE_MAX: Duration = Duration::from_secs(2);
+pub(super) const REPEAT_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The pause after the `failed`th attempt of a request has ended in `fault`.
 fn pause_after(fault: &UpstreamFault, failed: usize) -> Duration {
@@ -35,21 +38,87 @@ fn pause_after(fault: &UpstreamFault, failed: usize) -> Duration {
     backoff.min(BACKOFF_MAX).max(fault.retry_after().unwrap_or_default())
 }
 
-fn is_limit(fault: &UpstreamFault) -> bool {
-    matches!(fault, UpstreamFault::RateLimited { .. })
+/// The attempts of one request.
+pub(super) struct Attempts<'a> {
+    pub(super) request: &'a UpstreamRequest<'a>,
+    pub(super) client: &'a UpstreamClient,
+    pub(super) view: &'a UpstreamView,
+    pub(super) guard: &'a RequestGuard<'a>,
 }
 
-impl UpstreamRequest<'_> {
+impl Attempts<'_> {
+    pub(super) async fn run(&self) -> RequestResult {
+        if self.request.kind.is_revalidation() { self.revalidate().await } else { self.download().await }
+    }
+
+    /// Sends one attempt, and records what it shows about the upstream's health.
+    async fn attempt(&self, deadline: Deadline) -> RequestResult {
+        let Self { request, client, view, guard } = self;
+        let mut exchange = pin!(request.exchange(client, view, &deadline));
+        let mut silence = Duration::ZERO;
+        let answer = loop {
+            tokio::select! {
+                biased;
+                answer = &mut exchange => break answer,
+                () = deadline.silent_for(silence + client.patience()) => silence += client.patience(),
+            }
+
+            if request.is_being_prepared.load(Ordering::Relaxed) {
+                guard.record_answer();
+            } else if request.purpose != Purpose::Probe && !request.is_resume() {
+                guard.record_failure(&UpstreamFault::timeout(silence));
+            }
+        };
+
+        match &answer {
+            _ if !silence.is_zero() => {}
+            Err(fault) if request.is_failure(fault) => guard.record_failure(fault),
+            Ok(_) | Err(UpstreamFault::Denied(_)) => guard.record_answer(),
+            Err(_) => {}
+        }
+        answer
+    }
+
+    /// Like [`Self::attempt`]. If the upstream stays silent, a pull that has joined the request gets an attempt of its own
+    /// beside it, because a connection can stay dead after its outage. A blob gets none, because a proxy may be busy with it.
+    async fn attempt_for_each_pull(&self) -> RequestResult {
+        let deadline = self.request.deadline;
+        let mut running = FuturesUnordered::new();
+        loop {
+            let latest = deadline.for_attempt();
+            running.push(self.attempt(latest.clone()));
+            let needs_another = async {
+                deadline.requesters().joined().await;
+                latest.silent_for(self.client.patience()).await;
+            };
+
+            tokio::select! {
+                biased;
+                Some(answer) = running.next() => return answer,
+                () = needs_another, if !self.request.kind.is_for_blob() => {}
+            }
+        }
+    }
+
+    /// The number of attempts that a request without a fallback gets if they end in `fault`.
+    fn attempts_for(&self, fault: &UpstreamFault) -> usize {
+        let UpstreamRequest { kind, purpose, .. } = *self.request;
+        match fault {
+            // Requests for signatures often fail even at healthy registries.
+            _ if purpose != Purpose::Pull && kind != RequestKind::TagsList => 1,
+            UpstreamFault::Status { status, .. } if matches!(status.as_u16(), 408 | 500 | 502..=504) => ATTEMPTS,
+            // The next attempt starts at the registry, which replaces an expired signed URL.
+            UpstreamFault::Connection(_) | UpstreamFault::RedirectTarget(..) if kind == RequestKind::BlobGet => 2,
+            _ => 1,
+        }
+    }
+
     /// Sends a request that has nothing to fall back on. It is repeated twice after a server error, and for some seconds
     /// at a rate limit.
-    pub(super) async fn download(
-        &self,
-        client: &UpstreamClient,
-        view: &UpstreamView,
-        guard: &RequestGuard,
-    ) -> RequestResult {
+    async fn download(&self) -> RequestResult {
+        let Self { request, client, view, guard } = self;
         // Repeats begin in the first half of the available time, so that a refusal does not turn into a timeout.
-        let give_up_at = Instant::now() + LIMIT_PATIENCE.min(self.deadline.remaining() / 2);
+        let give_up_at = Instant::now() + LIMIT_PATIENCE.min(request.deadline.remaining() / 2);
         if let Some(wait) = guard.limit_wait.filter(|wait| !wait.is_zero()) {
             guard.record_waiting();
             sleep_until(give_up_at.min(Instant::now() + wait)).await;
@@ -57,87 +126,77 @@ impl UpstreamRequest<'_> {
 
         let mut attempts = 0;
         loop {
-            let answer = self.exchange(client, view, 0).await;
-            attempts += 1;
-            if self.deadline.silence() >= client.stale_timeout {
-                guard.record_late_answer();
-            }
-
-            let fault = match answer {
-                Err(fault) if self.counts_against_upstream(&fault) => fault,
+            let fault = match self.attempt_for_each_pull().await {
+                Err(fault) if request.purpose != Purpose::Probe && !request.is_resume() => fault,
                 answer => return answer,
             };
+            attempts += 1;
             let pause = pause_after(&fault, attempts);
             let earliest = Instant::now() + pause;
-            let may_repeat = guard.may_repeat && earliest < give_up_at;
+            let may_repeat = earliest < give_up_at && guard.may_repeat();
 
-            if is_limit(&fault) {
-                let is_used_up = self.kind == RequestKind::ManifestGet && client.is_rate_budget_used_up(view);
-                let turn = guard.take_turn(&fault, is_used_up, earliest);
-                let Some(turn) = turn.filter(|_| may_repeat) else { return Err(fault) };
+            match fault.limit() {
+                Some(LimitScope::Namespace) => {
+                    let is_used_up = request.kind == RequestKind::ManifestGet && client.is_rate_budget_used_up(view);
+                    let turn = guard.take_turn(&fault, is_used_up, earliest);
+                    let Some(turn) = turn.filter(|_| may_repeat) else { return Err(fault) };
 
-                guard.record_waiting();
-                let has_ended = timeout_at(turn.at.min(give_up_at), turn.limit_ended).await.is_ok();
-                if !has_ended && turn.at >= give_up_at {
-                    return Err(fault);
+                    guard.record_waiting();
+                    let has_ended = timeout_at(turn.at.min(give_up_at), turn.limit_ended).await.is_ok();
+                    if !has_ended && turn.at >= give_up_at {
+                        return Err(fault);
+                    }
                 }
-            } else {
-                let is_passing = matches!(&fault, UpstreamFault::Status { status, .. }
-                    if matches!(status.as_u16(), 408 | 500 | 502..=504));
-                if !(is_passing && may_repeat && attempts < ATTEMPTS && pause <= REPEAT_PAUSE_MAX) {
-                    return Err(fault);
-                }
+                Some(LimitScope::Tokens) if may_repeat => {}
+                None if may_repeat && attempts < self.attempts_for(&fault) && pause <= REPEAT_PAUSE_MAX => {}
+                _ => return Err(fault),
             }
 
             debug!(upstream = %view.label, fault = fault.detail(), "repeating a refused request");
-            guard.record_repeat();
             sleep_until(earliest).await;
         }
     }
 
     /// Sends a revalidation, with up to three attempts. The next one begins when an attempt fails, or beside it when it
     /// is overdue. The first answer wins.
-    pub(super) async fn revalidate(
-        &self,
-        client: &UpstreamClient,
-        view: &UpstreamView,
-        guard: &RequestGuard,
-    ) -> RequestResult {
-        let attempt = |number: usize, pause: Duration| async move {
-            if !pause.is_zero() {
-                sleep(pause).await;
-            }
-            (number, self.exchange(client, view, number).await)
+    async fn revalidate(&self) -> RequestResult {
+        let Self { request, client, view, guard } = self;
+        let begin = |number: usize, pause: Duration| {
+            let deadline = request.deadline.for_attempt();
+            let watched = deadline.clone();
+            let attempt = async move {
+                let _running = (number == 1).then(|| guard.first_attempt());
+                if !pause.is_zero() {
+                    sleep(pause).await;
+                }
+                (number, self.attempt(deadline).await)
+            };
+            (attempt, async move { watched.silent_for(client.stale_timeout).await }.fuse())
         };
-        let watch = |pause: Duration| self.deadline.silent_for(client.stale_timeout, pause).fuse();
 
-        let mut running = FuturesUnordered::from_iter([attempt(0, Duration::ZERO)]);
-        let mut latest_is_overdue = pin!(watch(Duration::ZERO));
         let mut begun = 1;
-        let mut overdue = 0;
+        let (attempt, is_overdue) = begin(begun, Duration::ZERO);
+        let mut running = FuturesUnordered::from_iter([attempt]);
+        let mut latest_is_overdue = pin!(is_overdue);
         loop {
-            let has_attempts = guard.may_repeat && begun < ATTEMPTS;
             let pause = tokio::select! {
                 biased;
                 Some((number, answer)) = running.next() => {
                     let fault = match answer {
-                        Err(fault) if is_outage(&fault) || is_limit(&fault) || self.is_unusable(&fault) => fault,
-                        answer => {
-                            if number < overdue {
-                                guard.record_late_answer();
-                            }
-                            return answer;
-                        }
+                        Err(fault) if fault.is_outage() || fault.limit().is_some() || request.is_unusable(&fault) => fault,
+                        answer => return answer,
                     };
 
-                    let is_paused = is_limit(&fault) && guard.record_refused_revalidation(&fault);
                     let pause = pause_after(&fault, begun);
-                    let has_time = pause <= REPEAT_PAUSE_MAX && pause * 2 < self.deadline.remaining();
-                    if !has_attempts || !has_time || is_paused {
+                    let has_time = pause <= REPEAT_PAUSE_MAX && pause * 2 < request.deadline.remaining();
+                    let may_repeat = has_time && begun < ATTEMPTS && guard.may_repeat();
+                    let is_paused = fault.limit() == Some(LimitScope::Namespace)
+                        && guard.record_refused_revalidation(&fault, may_repeat && begun == 1);
+                    if !may_repeat || is_paused {
                         if running.is_empty() {
                             return Err(fault);
                         }
-                        if number + 1 == begun {
+                        if number == begun {
                             latest_is_overdue.set(Fuse::terminated());
                         }
                         continue;
@@ -146,21 +205,17 @@ impl UpstreamRequest<'_> {
                     pause
                 }
                 () = &mut latest_is_overdue => {
-                    overdue = begun;
-                    if self.purpose == Purpose::Pull {
-                        guard.record_overdue(&UpstreamFault::timeout(client.stale_timeout));
-                    }
-                    if !has_attempts {
+                    if begun == ATTEMPTS || !guard.may_repeat() {
                         continue;
                     }
                     Duration::ZERO
                 }
             };
 
-            guard.record_repeat();
-            running.push(attempt(begun, pause));
-            latest_is_overdue.set(watch(pause));
             begun += 1;
+            let (attempt, is_overdue) = begin(begun, pause);
+            running.push(attempt);
+            latest_is_overdue.set(is_overdue);
         }
     }
 }

@@ -9,21 +9,22 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use parking_lot::Mutex;
 use roadstead_base::config::Timeouts;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_base::limits::concurrency::Requester;
+use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamCredentials;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::Reference;
+use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::time::{Monotonic, Timestamp};
 
 use super::*;
 use crate::error::{Result, UpstreamAnswer};
-use crate::health::source::Circuit;
+use crate::health::account::Circuit;
 use crate::metrics::UpstreamMetrics;
 use crate::passwords::Passwords;
-use crate::protocol::deadline::Deadline;
 use crate::requests::list_requests::{self, LastReferrers};
 use crate::requests::manifest_requests::{self, Known};
 
@@ -90,17 +91,18 @@ impl Clock for Origin {
 
 struct Fixture {
     origin: Arc<Origin>,
-    client: UpstreamClient,
+    client: Arc<UpstreamClient>,
     view: UpstreamView,
+    flights: SingleFlight<(String, u64), bool>,
 }
 
 /// What became of a pull of a stored tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pull {
     Confirmed,
-    /// The upstream was failing or paused, so the pull did not wait.
-    Skipped,
-    /// The pull's own attempts failed, or took more than four seconds.
+    /// The upstream was failing, so the pull waited only a second.
+    Hurried,
+    /// The request failed, or took more than four seconds.
     Failed,
 }
 
@@ -112,7 +114,7 @@ impl Fixture {
         let metrics = UpstreamMetrics::default();
         let timeouts = Timeouts::default();
         let (client, _) =
-            UpstreamClient::new(origin.clone(), origin.clone(), metrics, Arc::new(drop), timeouts, ms(0), passwords);
+            UpstreamClient::new(origin.clone(), origin.clone(), metrics, Arc::new(drop), timeouts, passwords);
 
         let upstream = Upstream {
             id: UpstreamId(1),
@@ -122,7 +124,8 @@ impl Fixture {
             created_at: Timestamp(1),
             updated_at: Timestamp(1),
         };
-        Self { origin, client, view: UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous) }
+        let view = UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous);
+        Self { origin, client: Arc::new(client), view, flights: SingleFlight::default() }
     }
 
     fn answer_with(&self, reply: Reply) {
@@ -134,7 +137,7 @@ impl Fixture {
     }
 
     fn is_failing(&self, circuit: Circuit, repository: &str) -> bool {
-        self.client.failure(&self.view, circuit, &repository.parse().unwrap()).is_some()
+        self.client.is_failing(&self.view, circuit, &repository.parse().unwrap())
     }
 
     fn delay(&self) -> Option<String> {
@@ -142,18 +145,25 @@ impl Fixture {
         failure.delays_revalidations.then_some(failure.cause)
     }
 
-    async fn pull_stored(&self, repository: &str) -> Pull {
-        let is_failing = self.is_failing(Circuit::Manifests, repository);
-        let began = Instant::now();
-        let deadline = Deadline::after(Timeouts::default().answer);
-        let known = Known { has_fallback: true, miss: None };
-        let tag = Reference::Tag("main".parse().unwrap());
-        let repository = repository.parse().unwrap();
+    /// Revalidates a tag as the cache does: pulls share a request for a second, and it outlives them.
+    async fn pull_stored(&self, name: &str) -> Pull {
+        let repository: RepositoryName = name.parse().unwrap();
+        let (client, view, asked) = (Arc::clone(&self.client), self.view.clone(), repository.clone());
+        let revalidate = |requesters| async move {
+            let deadline = Deadline::of(&requesters, Timeouts::default().answer);
+            let known = Known { has_fallback: true, miss: None };
+            let tag = Reference::Tag("main".parse().unwrap());
+            manifest_requests::head_again(&client, &view, &asked, &tag, known, &deadline).await.is_ok()
+        };
+        let key = (name.to_owned(), self.origin.began.elapsed().as_secs());
 
-        match manifest_requests::head_again(&self.client, &self.view, &repository, &tag, known, &deadline).await {
-            _ if is_failing => Pull::Skipped,
-            Ok(_) if began.elapsed() <= ms(4000) => Pull::Confirmed,
-            _ => Pull::Failed,
+        tokio::select! {
+            biased;
+            answer = self.flights.run_for(Requester::background(GroupId(1)), key, revalidate) => {
+                if answer.unwrap().0 { Pull::Confirmed } else { Pull::Failed }
+            }
+            () = self.client.keeps_failing(&self.view, &repository) => Pull::Hurried,
+            () = sleep(ms(4001)) => Pull::Failed,
         }
     }
 
@@ -225,8 +235,12 @@ async fn the_first_request_can_still_win_after_the_second_has_begun() {
 
 /// An origin that wants a token, and needs `after` milliseconds for everything but the first token.
 fn with_tokens(after: u64, first_token: u64) -> Fixture {
+    Fixture::new(token_script(after, first_token))
+}
+
+fn token_script(after: u64, first_token: u64) -> Script {
     let mut token_after = first_token;
-    Fixture::new(move |request, _| {
+    Box::new(move |request, _| {
         if request.url.path() == "/token" {
             Reply { body: r#"{"token":"a"}"#, ..reply(200, std::mem::replace(&mut token_after, after)) }
         } else if request.headers.contains_key("authorization") {
@@ -288,7 +302,7 @@ async fn a_stored_list_of_referrers_is_revalidated_like_a_tag() {
 #[tokio::test(start_paused = true)]
 async fn an_origin_that_fails_one_request_in_twenty_never_counts_as_failing() {
     for failure in [reply(503, 0), reply(429, 0), reply(200, NEVER)] {
-        for (pulls, gap, repositories) in [(1000, 1500, 1), (1000, 20, 1), (1000, 20, 30), (100, 0, 30)] {
+        for (pulls, gap, repositories) in [(1000, 1500, 1), (1000, 20, 50), (100, 0, 100)] {
             let status = failure.status;
             let failure = failure.clone();
             let fixture = Fixture::new(move |_, earlier| match dice(earlier) {
@@ -299,7 +313,7 @@ async fn an_origin_that_fails_one_request_in_twenty_never_counts_as_failing() {
 
             let pulls = fixture.pull_many(pulls, gap, repositories).await;
 
-            assert_eq!(count(&pulls, Pull::Skipped), 0, "{status}, every {gap} ms");
+            assert_eq!(count(&pulls, Pull::Hurried), 0, "{status}, every {gap} ms");
             // A pull fails if two attempts are stuck, or if all three fail.
             assert!(count(&pulls, Pull::Failed) <= 5, "{status}, every {gap} ms");
             assert!(!fixture.is_failing(Circuit::Manifests, "team0/app"));
@@ -308,10 +322,10 @@ async fn an_origin_that_fails_one_request_in_twenty_never_counts_as_failing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_origin_that_is_down_gets_one_probe_in_five_seconds_until_one_succeeds() {
-    for (outage, repositories) in [(reply(503, 0), 1), (reply(503, 0), 7), (reply(403, 0), 1), (reply(200, NEVER), 1)] {
+async fn an_origin_that_is_down_gets_a_request_a_second_for_each_tag_and_is_used_as_soon_as_it_is_back() {
+    for (outage, tags) in [(reply(503, 0), 1), (reply(503, 0), 7), (reply(403, 0), 1), (reply(200, NEVER), 1)] {
         let fixture = Fixture::new(|_, _| reply(200, 0));
-        let per_probe = if outage.status == 403 { 2 } else { 1 };
+        let per_attempt = if outage.status == 403 { 2 } else { 1 };
         fixture.answer_with(outage);
 
         let measure = async {
@@ -321,27 +335,121 @@ async fn an_origin_that_is_down_gets_one_probe_in_five_seconds_until_one_succeed
             fixture.answer_with(reply(200, 0));
             fixture.requests() - before
         };
-        let (pulls, requests) = tokio::join!(fixture.pull_many(500, 100, repositories), measure);
+        let (pulls, requests) = tokio::join!(fixture.pull_many(500, 100, tags), measure);
 
-        assert!((5..=7).contains(&(requests / per_probe)), "{requests}");
-        assert_eq!(count(&pulls[30..400], Pull::Skipped), 370);
-        assert_eq!(count(&pulls[455..], Pull::Confirmed), 45);
+        assert!((20..=31).contains(&(requests as u64 / per_attempt / tags)), "{requests}");
+        assert_eq!(count(&pulls[411..], Pull::Confirmed), 89);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_origin_is_not_waited_for_but_still_serves_and_updates() {
+async fn a_steadily_slow_origin_is_waited_for() {
     let fixture = Fixture::new(|_, _| reply(200, 3000));
 
     let pulls = fixture.pull_many(200, 100, 5).await;
 
-    assert_eq!(count(&pulls[30..], Pull::Skipped), 170);
-    assert!((180..230).contains(&fixture.requests()), "{}", fixture.requests());
-    assert_eq!(fixture.delay().as_deref(), Some("is slow"));
-    assert_eq!(fixture.pull_new("team0/app").await, Ok(()));
+    assert_eq!((count(&pulls, Pull::Confirmed), fixture.delay()), (200, None));
+}
 
-    sleep(ms(10_000)).await;
-    assert_eq!((fixture.is_failing(Circuit::Manifests, "team0/app"), fixture.delay()), (false, None));
+#[tokio::test(start_paused = true)]
+async fn an_origin_that_hangs_costs_each_of_thousands_of_tags_a_second_until_it_answers_again() {
+    let slowly: Script = Box::new(|_, _| reply(200, 3000));
+    for (has_tokens, afterwards) in [(false, slowly), (true, token_script(10, 10))] {
+        let fixture = with_tokens(10, 10);
+        if has_tokens {
+            fixture.pull_stored("first/app").await;
+        }
+        fixture.answer_with(reply(200, NEVER));
+
+        let outage = async {
+            sleep(ms(60_000)).await;
+            *fixture.origin.script.lock() = afterwards;
+            fixture.delay()
+        };
+        let (pulls, delay) = tokio::join!(fixture.pull_many(2400, 33, 2400), outage);
+
+        assert_eq!((count(&pulls[150..1750], Pull::Hurried), delay.as_deref()), (1600, Some("is slow")));
+        assert_eq!(count(&pulls[2100..], Pull::Confirmed), 300, "with tokens: {has_tokens}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repositories_that_stay_broken_do_not_hurry_the_pulls_of_a_slow_origin() {
+    let fixture =
+        Fixture::new(|request, _| if request.url.path().contains("broken") { reply(503, 0) } else { reply(200, 2300) });
+    let retries = join_all(["a/broken", "b/broken", "c/broken"].map(async |repository| {
+        for _ in 0..100 {
+            tokio::join!(fixture.pull_stored(repository), sleep(ms(300)));
+        }
+    }));
+
+    let (_, pulls) = tokio::join!(retries, fixture.pull_many(12, 2500, 3));
+
+    assert_eq!(pulls, [Pull::Confirmed; 12]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pull_that_joins_a_dead_request_gets_an_attempt_of_its_own() {
+    let fixture = Fixture::new(|_, earlier| reply(200, if earlier == 0 { NEVER } else { 0 }));
+    let deadline = Deadline::after(Timeouts::default().answer);
+    let repository = "a".parse().unwrap();
+    let request = UpstreamRequest::new(RequestKind::ManifestGet, &repository, "manifests/new".to_owned(), &deadline);
+    let join = async {
+        sleep(ms(9000)).await;
+        deadline.requesters().add(&Requester::background(GroupId(1)));
+    };
+
+    let (answer, ()) = tokio::join!(request.send(&fixture.client, &fixture.view), join);
+
+    assert_eq!((answer.is_ok(), fixture.origin.began.elapsed(), fixture.requests()), (true, ms(9000), 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limited_token_service_stops_only_the_requests_that_need_a_new_token() {
+    for headers in [vec![], vec![("retry-after", "120")]] {
+        let requested = !headers.is_empty();
+        let fixture = with_tokens(10, 10);
+        fixture.pull_stored("team/app").await;
+        let mut registry = token_script(10, 10);
+        *fixture.origin.script.lock() = Box::new(move |request, earlier| match request.url.path() {
+            "/token" => Reply { headers: headers.clone(), ..reply(429, 0) },
+            "/v2/team/app/manifests/missing" => reply(404, 0),
+            _ => registry(request, earlier),
+        });
+
+        for other in ["team/a", "team/b", "other/c"] {
+            assert_eq!(fixture.pull_stored(other).await, Pull::Failed);
+            assert!(fixture.pull_new(other).await.is_err());
+        }
+        sleep(ms(11_000)).await;
+        drop(fixture.fetch(RequestKind::ManifestGet, "team/app", "manifests/missing").await);
+
+        assert_eq!(fixture.pull_stored("team/app").await, Pull::Confirmed);
+        assert_eq!(fixture.pull_new("team/app").await, Ok(()));
+        if requested {
+            let before = fixture.requests();
+            assert!(fixture.pull_new("team/a").await.is_err());
+            assert_eq!(fixture.requests(), before);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_retry_after_of_a_failing_origin_pauses_only_what_it_was_sent_for() {
+    let fixture = Fixture::new(|request, _| match request.url.path().ends_with("broken") {
+        true => Reply { headers: vec![("retry-after", "60")], ..reply(503, 0) },
+        false => reply(200, 0),
+    });
+    let download = |blob| fixture.fetch(RequestKind::BlobGet, "a/b", blob);
+
+    for _ in 0..20 {
+        assert!(download("blobs/broken").await.is_err());
+    }
+    assert_eq!((fixture.requests(), download("blobs/healthy").await), (5, Ok(())));
+
+    fixture.answer_with(reply(200, 0));
+    sleep(ms(60_000)).await;
+    assert_eq!(download("blobs/broken").await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -369,12 +477,12 @@ async fn new_images_come_first_at_a_rate_limit() {
 async fn a_limit_pauses_the_revalidations_of_its_namespace_for_retry_after() {
     let fixture = Fixture::new(|_, _| Reply { headers: vec![("retry-after", "30")], ..reply(429, 0) });
 
-    assert_eq!(fixture.pull_many(4, 100, 1).await, [Pull::Failed, Pull::Failed, Pull::Failed, Pull::Skipped]);
-    assert_eq!((fixture.requests(), fixture.is_failing(Circuit::Manifests, "other/app")), (3, false));
+    assert_eq!((fixture.pull_many(4, 100, 1).await, fixture.requests()), (vec![Pull::Failed; 4], 3));
 
     fixture.answer_with(reply(200, 0));
+    assert_eq!(fixture.pull_stored("other/app").await, Pull::Confirmed);
     sleep(ms(29_000)).await;
-    assert_eq!(fixture.pull_many(2, 1000, 1).await, [Pull::Skipped, Pull::Confirmed]);
+    assert_eq!(fixture.pull_many(2, 1000, 1).await, [Pull::Failed, Pull::Confirmed]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -382,7 +490,7 @@ async fn a_403_that_names_a_rate_limit_is_one() {
     let body = r#"{"errors":[{"code":"DENIED","message":"You have exceeded a secondary rate limit"}]}"#;
     let fixture = Fixture::new(move |_, _| Reply { body, ..reply(403, 0) });
 
-    assert_eq!(fixture.pull_many(2, 500, 1).await, [Pull::Failed, Pull::Skipped]);
+    assert_eq!((fixture.pull_many(2, 500, 1).await, fixture.requests()), (vec![Pull::Failed; 2], 6));
     let fault = fixture.pull_new("team0/app").await.unwrap_err();
     assert_eq!(fault.to_string(), "responded with 403 Forbidden because of a rate limit");
 }
@@ -419,35 +527,19 @@ async fn a_crowd_takes_turns_at_a_limit_and_is_served_when_it_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_host_of_layers_is_failing_after_two_failed_downloads_and_not_after_one() {
-    for outage in [reply(503, 0), reply(403, 0), reply(429, 0), reply(200, NEVER)] {
-        let status = outage.status;
-        let fixture = Fixture::new(move |_, _| outage.clone());
-        let download = || fixture.fetch(RequestKind::BlobGet, "a/b", "blobs/layer");
-
-        for is_failing in [false, true] {
-            assert!(download().await.is_err());
-            assert_eq!(fixture.is_failing(Circuit::Blobs, "a/b"), is_failing, "{status}");
-        }
-        assert!(!fixture.is_failing(Circuit::Manifests, "a/b") && !fixture.is_failing(Circuit::Blobs, "a/c"));
-
-        fixture.answer_with(reply(200, 0));
-        sleep(ms(5000)).await;
-        assert_eq!((download().await, fixture.is_failing(Circuit::Blobs, "a/b")), (Ok(()), false), "{status}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_layers_of_a_pull_wait_for_the_result_of_a_probe() {
+async fn a_layer_that_fails_is_requested_once_a_second_and_no_retry_is_refused() {
     let fixture = Fixture::new(|_, _| reply(503, 0));
-    let layers = || join_all(["1", "2", "3"].map(|layer| fixture.fetch(RequestKind::BlobGet, "a", layer)));
-    layers().await;
-    assert!(matches!(layers().await[0], Err(UpstreamFault::Paused { .. })));
+    let download = || fixture.fetch(RequestKind::BlobGet, "a/b", "blobs/layer");
 
-    fixture.answer_with(reply(200, 500));
-    sleep(ms(5000)).await;
+    for _ in 0..10 {
+        assert!(download().await.is_err());
+    }
+    assert_eq!((fixture.origin.began.elapsed().as_secs(), fixture.requests()), (9, 3 + 3 + 8));
+    assert!(fixture.is_failing(Circuit::Blobs, "a/b"));
+    assert!(!fixture.is_failing(Circuit::Manifests, "a/b") && !fixture.is_failing(Circuit::Blobs, "a/c"));
 
-    assert_eq!(layers().await, vec![Ok(()); 3]);
+    fixture.answer_with(reply(200, 0));
+    assert_eq!((download().await, fixture.is_failing(Circuit::Blobs, "a/b")), (Ok(()), false));
 }
 
 #[tokio::test(start_paused = true)]

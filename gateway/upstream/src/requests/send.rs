@@ -1,11 +1,9 @@
 //! One request for content: authenticates by challenge, follows redirects and reads the response.
 
-use std::pin::pin;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use http::header::{ACCEPT_ENCODING, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -16,24 +14,25 @@ use roadstead_metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_proto::configuration::upstream::Origin;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::records::story::Explanation;
 use roadstead_proto::time::Monotonic;
 use roadstead_proto::trace;
-use tokio::sync::Notify;
 use tracing::info;
 
+use super::pacing::RequestHash;
+use super::repeats::Attempts;
 use super::sign_in::{SignIn, ping};
 use crate::authentication::credential_guard::UpstreamAccount;
 use crate::authentication::token::Authorization;
 use crate::client::{Hop, UpstreamClient};
 use crate::error::{MissKind, Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
-use crate::health::source::{Circuit, Outcome};
+use crate::health::account::Circuit;
 use crate::health::subject::Subject;
 use crate::protocol::challenge::Challenge;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::deadline::slow_proxy_wait::SlowProxyWait;
 use crate::protocol::error_context::host_of;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
-use crate::protocol::response_body::TrackedBody;
 use crate::protocol::status::{
     Responder, StatusResponse, check_content, is_broken_link, is_head_inconclusive, is_missing, web_page,
 };
@@ -73,8 +72,8 @@ pub(super) struct UpstreamRequest<'a> {
     /// Lets the request outlast its deadline while a silent registry is still fetching the blob itself. Set only for
     /// blob downloads.
     pub(super) preparation: Option<SlowProxyWait<'a>>,
-    /// Notified when the registry is silent but up, which means that it is still fetching the blob itself.
-    is_preparing: Notify,
+    /// Set once the registry is silent but up, which means that it is still fetching the blob itself.
+    pub(super) is_being_prepared: AtomicBool,
     /// The URL and credentials that delivered the content, after all redirects. Unset until the content is found.
     pub(super) final_hop: OnceLock<FinalHop>,
     /// Set once a redirect has led to another origin.
@@ -101,7 +100,7 @@ impl<'a> UpstreamRequest<'a> {
             headers,
             deadline,
             preparation: None,
-            is_preparing: Notify::new(),
+            is_being_prepared: AtomicBool::new(false),
             final_hop: OnceLock::new(),
             is_redirected: AtomicBool::new(false),
             expects_limit: AtomicBool::new(false),
@@ -125,7 +124,7 @@ impl<'a> UpstreamRequest<'a> {
     }
 
     /// Whether the request continues an interrupted download.
-    fn is_resume(&self) -> bool {
+    pub(super) fn is_resume(&self) -> bool {
         self.kind == RequestKind::BlobGet && self.headers.contains_key(RANGE)
     }
 
@@ -154,16 +153,26 @@ impl<'a> UpstreamRequest<'a> {
         should_exist && self.purpose == Purpose::Pull && is_other_response && !self.needs_get(fault)
     }
 
-    pub(super) fn counts_against_upstream(&self, fault: &UpstreamFault) -> bool {
+    /// Whether a fault of this request says something about the upstream's health.
+    fn counts_against_upstream(&self, fault: &UpstreamFault) -> bool {
         match self.purpose {
             // One broken download says little, however often it is resumed.
-            Purpose::Pull => !fault.is_own() && !self.is_resume(),
-            Purpose::Optional => matches!(fault, UpstreamFault::RateLimited { .. }),
+            Purpose::Pull => !self.is_resume(),
+            Purpose::Optional => fault.limit().is_some(),
             Purpose::Probe => false,
         }
     }
 
-    /// Sends the request, and records its outcome in the circuit breaker and the metrics. The future is boxed, so that
+    /// Whether an attempt that ends in `fault` counts towards the upstream being failing.
+    pub(super) fn is_failure(&self, fault: &UpstreamFault) -> bool {
+        self.counts_against_upstream(fault) && (fault.is_outage() || self.is_unusable(fault))
+    }
+
+    pub(crate) fn hash(&self, view: &UpstreamView) -> RequestHash {
+        RequestHash::new(view, self.kind, self.repository, (&self.path, self.query.as_deref()))
+    }
+
+    /// Sends the request, and records its outcome in the upstream's health and the metrics. The future is boxed, so that
     /// only this crate compiles its code.
     pub(crate) fn send<'s>(
         &'s self,
@@ -171,64 +180,45 @@ impl<'a> UpstreamRequest<'a> {
         view: &'s UpstreamView,
     ) -> BoxFuture<'s, RequestResult> {
         Box::pin(async move {
-            let circuit = Circuit::of(self.kind);
-            let mut subject = Subject::new(self.kind, self.purpose, self.repository, &self.path);
-            subject.is_resume = self.is_resume();
+            let Self { kind, purpose, repository, deadline, .. } = *self;
+            let subject = Subject { kind, purpose, repository, is_resume: self.is_resume() };
+            let not_sent = |fault: &_| client.note_not_sent(view, Circuit::of(kind), &deadline.initiator(), fault);
 
-            let name = &view.upstream.settings.name;
-            trace::step(|| steps::asked(name));
-            let admitted = client.health.admit(view, self.repository, &subject, &client.clock).await;
-            let counter = client.counter(view, &self.deadline.initiator());
-            let guard = admitted.inspect_err(|fault| {
-                client.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
-                counter.paused();
-                trace::step(|| fault.step(name));
-            })?;
+            let hash = self.hash(view);
+            let is_paced = purpose != Purpose::Probe && !subject.is_resume;
+            if is_paced {
+                let may_reuse = kind.is_revalidation() || purpose == Purpose::Optional;
+                client.pacing.wait(hash, may_reuse, deadline).await.inspect_err(not_sent)?;
+            }
+            let guard = client.health.begin(view, subject).inspect_err(not_sent)?;
             self.expects_limit.store(guard.limit_wait.is_some(), Ordering::Relaxed);
 
-            let used_before = self.deadline.used();
-            let answer = {
-                let attempts = async {
-                    if self.kind.is_revalidation() {
-                        self.revalidate(client, view, &guard).await
-                    } else {
-                        self.download(client, view, &guard).await
-                    }
-                };
-                // The deadline is enforced here, around the whole exchange including any wait for a token. The token
-                // request itself has a separate time limit, because other requests may share it.
-                let mut attempts = pin!(self.deadline.limit(attempts));
-                tokio::select! {
-                    biased;
-                    () = self.is_preparing.notified() => {
-                        // The registry is up, but is slow because it first fetches the blob from its own upstream.
-                        guard.record_late_answer();
-                        guard.finish(Outcome::Missing);
-                        attempts.await
-                    }
-                    answer = &mut attempts => answer,
-                }
+            trace::step(|| steps::asked(&view.upstream.settings.name));
+            let began = client.clock.monotonic();
+            let used_before = deadline.used();
+            let waited = || deadline.used().saturating_sub(used_before);
+            // The deadline is enforced here, around the whole exchange including any wait for a token. The token request
+            // itself has a separate time limit, because other requests may share it.
+            let attempts = Attempts { request: self, client, view, guard: &guard };
+            let mut answer = tokio::select! {
+                biased;
+                answer = deadline.limit(attempts.run()) => answer.flatten(),
+                () = guard.displaced(deadline.requesters(), client.patience()) => Err(UpstreamFault::timeout(waited())),
             };
 
-            let mut answer = answer.flatten();
-            let waited = self.deadline.used().saturating_sub(used_before);
             if matches!(answer, Ok(_) | Err(UpstreamFault::Timeout(_))) {
-                client.metrics.waited_for_headers(view.upstream.id, waited);
+                client.metrics.waited_for_headers(view.upstream.id, waited());
             }
-            counter.answered(self.kind, &mut answer, waited);
+            client.counter(view, &deadline.initiator()).answered(kind, &mut answer, waited());
 
-            match &mut answer {
-                Err(fault) if !self.counts_against_upstream(fault) => {}
-                Err(fault) if self.is_unusable(fault) => guard.finish(Outcome::Unusable(fault)),
-                // For a manifest, the circuit breaker gets the result only when the body has ended. For a blob it gets
-                // the result now, because the body may take hours and its readers handle its faults.
-                Ok(UpstreamAnswer::Here(response))
-                    if self.kind == RequestKind::ManifestGet && self.purpose == Purpose::Pull =>
-                {
-                    let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
-                    response.body = TrackedBody::new(body, guard, self.deadline.clone()).boxed();
-                }
-                answer => guard.finish(Outcome::of(answer)),
+            if answer.as_ref().err().is_none_or(|fault| self.counts_against_upstream(fault)) {
+                guard.finish(&answer);
+            }
+            if let Err(fault) = &answer
+                && is_paced
+                && !self.needs_get(fault)
+            {
+                client.pacing.record(hash, fault, client.clock.monotonic().since(began), guard.is_failing());
             }
 
             self.record_outcome(client, view, &answer);
@@ -267,8 +257,12 @@ impl<'a> UpstreamRequest<'a> {
     }
 
     /// Sends the request, and follows redirects and answers authentication challenges until a response is final.
-    /// Attempts that may run at the same time have different numbers.
-    pub(super) async fn exchange(&self, client: &UpstreamClient, view: &UpstreamView, attempt: usize) -> RequestResult {
+    pub(super) async fn exchange(
+        &self,
+        client: &UpstreamClient,
+        view: &UpstreamView,
+        deadline: &Deadline,
+    ) -> RequestResult {
         if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
             // A new password is a new account, for which the gauge starts at zero.
             client.metrics.credentials_refused(view.upstream.id, true);
@@ -285,7 +279,7 @@ impl<'a> UpstreamRequest<'a> {
         }
 
         let began = *self.began.get_or_init(|| client.clock.monotonic());
-        let sign_in = SignIn { client, view, repository, deadline: self.deadline, attempt, began };
+        let sign_in = SignIn { client, view, repository, deadline, began };
         let authorization = sign_in.by_last_challenge().await?;
 
         let is_head = self.kind.is_manifest_head() || self.is_head_probe();
@@ -319,8 +313,8 @@ impl<'a> UpstreamRequest<'a> {
                 if self.kind.is_for_referrers() && !next.chain.url.path().contains("/referrers/") {
                     return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND));
                 }
-            } else if let Some(miss) = next.handle_refusal(response, password_slot).await? {
-                return Ok(UpstreamAnswer::NotHere(miss));
+            } else if let Some(miss) = next.handle_refusal(response, password_slot).await.transpose() {
+                return next.explain_move(miss).map(UpstreamAnswer::NotHere);
             }
         }
     }
@@ -373,7 +367,11 @@ impl NextRequest<'_> {
 
         let preparation = if self.is_own() { self.original.preparation } else { None };
         let response = match preparation {
-            None => self.send_hop(hop, deadline).await?,
+            None => tokio::select! {
+                biased;
+                response = self.send_hop(hop, deadline) => response?,
+                never = client.guard.release_after(deadline.silent_for(client.patience()), &view.source, &mut slot) => never,
+            },
             Some(preparation) => {
                 // While a slow registry fetches the blob, `outlast` keeps extending `deadline`. The HTTP request
                 // therefore gets the longest possible time limit from the start, and the caller enforces `deadline`.
@@ -387,7 +385,7 @@ impl NextRequest<'_> {
         };
 
         if self.is_own() {
-            client.health.record_rate_budget(view, &response.headers, client.clock.monotonic());
+            client.health.record_rate_budget(view, &response.headers);
         }
         Ok((response, slot))
     }
@@ -424,7 +422,7 @@ impl NextRequest<'_> {
         if !SlowProxyWait::is_up(&answer) {
             std::future::pending::<!>().await;
         }
-        self.original.is_preparing.notify_one();
+        self.original.is_being_prepared.store(true, Ordering::Relaxed);
         preparation.renew(deadline).await
     }
 
@@ -459,6 +457,23 @@ impl NextRequest<'_> {
             self.sign_ins = 0;
         }
         Ok(())
+    }
+
+    /// If the host that the registry has redirected to wants credentials, says so in place of its `refusal`.
+    fn explain_move(&self, refusal: Result<UpstreamMiss>) -> Result<UpstreamMiss> {
+        if self.is_own() || self.original.is_blob() || !self.sign_in.view.upstream.settings.has_account() {
+            return refusal;
+        }
+
+        let moved = UpstreamFault::moved_to(&host_of(&self.chain.url));
+        match refusal {
+            Err(UpstreamFault::Status { status: StatusCode::UNAUTHORIZED, .. }) => Err(moved),
+            // Such a host also denies the names that it lacks, so the next upstream is still asked.
+            Ok(miss) if miss.kind.is_rejection() => {
+                Ok(UpstreamMiss { explanation: Some(Box::new(Explanation::new(None, moved.cause()))), ..miss })
+            }
+            refusal => refusal,
+        }
     }
 
     /// Drops the credentials and the remembered challenge, so that the next response has a current challenge.

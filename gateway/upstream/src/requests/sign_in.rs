@@ -30,8 +30,6 @@ pub(crate) struct SignIn<'a> {
     /// The repository's name at the upstream, including the path prefix of the upstream's URL.
     pub(crate) repository: &'a RepositoryName,
     pub(crate) deadline: &'a Deadline,
-    /// The number of the request's attempt.
-    pub(crate) attempt: usize,
     /// When the request's first attempt began.
     pub(crate) began: Monotonic,
 }
@@ -88,7 +86,7 @@ impl SignIn<'_> {
 
         let mut repeats = 0;
         let answer = loop {
-            let answer = client.tokens.answer(view, challenge, &challenge.scope, refused, self.attempt, deadline).await;
+            let answer = client.tokens.answer(view, challenge, &challenge.scope, refused, deadline).await;
             if let (Err(fault), Challenge::Bearer { realm, .. }) = (&answer, &challenge.challenge)
                 && let Ok(realm) = realm.parse()
                 && client.gives_way(view, &realm, fault, repeats, deadline).await
@@ -111,7 +109,7 @@ impl SignIn<'_> {
                     self.client.anonymous_challenges.insert(self.source_key(), challenge.clone());
                 }
             }
-            Err(UpstreamFault::Paused { .. } | UpstreamFault::QueueFull) => {}
+            Err(UpstreamFault::Paused { .. } | UpstreamFault::RateLimited { .. } | UpstreamFault::QueueFull) => {}
             _ => self.forget_challenge(),
         }
         answer

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::metadata::fleet::{RateReading, Report, RetryAfter, SourceStatus};
+use roadstead_proto::metadata::fleet::{RateReading, Report, SourceStatus};
 use roadstead_proto::metadata::{Leases, MetaStore};
 
 use super::helpers::*;
@@ -27,12 +27,11 @@ pub(super) async fn the_status_of_sources_is_merged<S: MetaStore + Leases>(store
     let first = prepared(store).await;
     let second = session(store, "gateway-2").await;
     let source = upstream(store, 1).await.source();
-    let status = |remaining, age, pause: Option<Duration>| {
+    let status = |remaining, age, token_pause: Option<Duration>| {
         let window = Duration::from_secs(3600);
         let age = Duration::from_secs(age);
         let rate = RateReading { limit: Some(100), remaining, window, age };
-        let manifests = pause.map(|left| RetryAfter { left, status: 429 });
-        SourceStatus { rate: Some(rate), manifests, ..SourceStatus::new(GroupId(1), source.clone()) }
+        SourceStatus { rate: Some(rate), token_pause, ..SourceStatus::new(GroupId(1), source.clone()) }
     };
     let pause = Duration::from_secs(600);
     let older = Report { circuits: vec![status(9, 60, Some(pause))], ..Report::default() };
@@ -42,8 +41,5 @@ pub(super) async fn the_status_of_sources_is_merged<S: MetaStore + Leases>(store
     let [merged] = &fleet.circuits[..] else { panic!("expected one source, got {:?}", fleet.circuits) };
     assert_eq!(merged.source, source);
     assert_eq!(merged.rate.as_ref().map(|rate| rate.remaining), Some(7), "the latest reading");
-    assert!(
-        merged.manifests.is_some_and(|merged| merged.left <= pause && merged.left > pause / 2),
-        "the longest pause: {merged:?}"
-    );
+    assert!(merged.token_pause.is_some_and(|left| left <= pause && left > pause / 2), "the longest pause: {merged:?}");
 }

@@ -39,9 +39,7 @@ use crate::image::pattern::Pattern;
 use crate::metadata::command::{
     Bootstrap, Command, CreateRegistry, CreateToken, PutToken, UpdateCleanupPolicy, UpdateRegistry,
 };
-use crate::metadata::fleet::{
-    OutdatedSecretUse, RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus,
-};
+use crate::metadata::fleet::{OutdatedSecretUse, RateReading, Registration, Report, SourceFailure, SourceStatus};
 use crate::metadata::outcome::{CompletionResult, Outcome};
 use crate::metadata::refusal::Refusal;
 use crate::text::{Description, DisplayName};
@@ -674,20 +672,19 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
 
 pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
     let millis = || any::<u64>().prop_map(Duration::from_millis);
-    let pause = move || option::of((millis(), any::<u16>()).prop_map(|(left, status)| RetryAfter { left, status }));
     let rate = (option::of(any::<u64>()), any::<u64>(), millis(), millis())
         .prop_map(|(limit, remaining, window, age)| RateReading { limit, remaining, window, age });
-    let rest = (pause(), pause(), any::<u64>(), option::of(millis()), option::of(millis()));
+    let rest = (option::of(millis()), any::<u64>(), option::of(millis()), option::of(millis()));
     (".{0,9}", any::<[u8; 16]>(), option::of(".{0,9}"), option::of(rate), rest).prop_map(
-        |(origin, credential, counted, rate, (blobs, manifests, group, signed_in, recovered))| SourceStatus {
+        |(origin, credential, counted, rate, (token_pause, group, signed_in, recovered))| SourceStatus {
             failure: signed_in.map(|age| SourceFailure {
                 gateway: "a".into(),
                 age,
                 cause: origin.clone(),
                 detail: format!("{origin}!"),
-                refuses_credentials: blobs.is_some(),
-                renewal_failed: blobs.is_none(),
-                delays_revalidations: blobs.is_some(),
+                refuses_credentials: token_pause.is_some(),
+                renewal_failed: token_pause.is_none(),
+                delays_revalidations: token_pause.is_some(),
             }),
             signed_in,
             recovered,
@@ -695,8 +692,7 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
             source: SourceId { base: RegistryBaseUrl::from_stored(origin), credential: CredentialId(credential) },
             counted,
             rate,
-            blobs,
-            manifests,
+            token_pause,
         },
     )
 }

@@ -40,6 +40,7 @@ use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
+use roadstead_upstream::health::account::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::blob_requests::{POSSIBLE_MANIFEST_MAX_BYTES, probe};
 
@@ -141,7 +142,8 @@ impl Blobs {
         }
 
         let suppliers = metadata.suppliers(permit, digest, looked_up);
-        ask_in_order(permit, Wanted::Digest { suppliers: &suppliers }, &candidates.in_order(), |_, view| async move {
+        let wanted = Wanted::Digest { circuit: Circuit::Blobs, suppliers: &suppliers };
+        ask_in_order(&self.client, permit, wanted, &candidates.in_order(), |_, view| async move {
             let target = candidates.target(view);
             if !candidates.has_copy(view)
                 && let Some(miss) = metadata.failures.get(view, &target.request_key())
@@ -314,7 +316,8 @@ impl Blobs {
 
         let views = candidates.in_order();
         let suppliers = self.metadata.suppliers(permit, digest, looked_up);
-        let size = ask_in_order(permit, Wanted::Digest { suppliers: &suppliers }, &views, |_, view| async move {
+        let wanted = Wanted::Digest { circuit: Circuit::Blobs, suppliers: &suppliers };
+        let size = ask_in_order(&self.client, permit, wanted, &views, |_, view| async move {
             let target = candidates.target(view);
             let failures = &self.metadata.failures;
             if candidates.has_copy(view) {

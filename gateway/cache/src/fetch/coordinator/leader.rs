@@ -16,7 +16,7 @@ use roadstead_storage::local_files::temp_file::TempFile;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::parallel_ranges::ParallelRanges;
-use roadstead_upstream::requests::blob_requests::BlobBody;
+use roadstead_upstream::requests::blob_requests::{BlobBody, record_damage};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -26,6 +26,7 @@ use super::region_copy::open_copy;
 use super::stalled_download::stalled;
 use super::state::{Coordination, CoordinatorState};
 use crate::cluster::session::{HeldLease, Session};
+use crate::fetch::blob_target::BlobTarget;
 use crate::fetch::content_access::ContentAccessChecker;
 use crate::fetch::error::FetchError;
 use crate::fetch::in_flight::retry_budget::RetryBudget;
@@ -129,10 +130,12 @@ impl Leader {
             Ok(is_uploaded) => is_uploaded,
             Err(interruption) => {
                 self.metrics.downloads.add(interruption.outcome(), 1);
-                if matches!(&interruption, Interruption::Failed(failure) if failure.is_damage())
+                if let Interruption::Failed(failure) = &interruption
+                    && failure.is_damage()
                     && download.copied().is_none()
                 {
-                    self.client.count_damage(&download.target.view, &download.target.requester);
+                    let BlobTarget { view, repository, digest, requester, .. } = &download.target;
+                    record_damage(&self.client, view, (repository, digest), requester, failure.to_string());
                 }
                 drop(unrecorded);
                 return interruption.next_state(download, coordination, changes, writer.received_bytes()).await;

@@ -23,6 +23,7 @@ mod stalled_download;
 mod state;
 mod store_reader;
 
+use roadstead_upstream::health::account::Circuit;
 use tokio_util::sync::CancellationToken;
 
 pub use self::follower::Follower;
@@ -32,6 +33,7 @@ pub use self::lease::LeaseAcquirer;
 use self::stalled_download::watch_speed;
 pub(super) use self::state::{Coordination, CoordinatorState};
 use self::store_reader::read_from_store;
+use super::blob_target::BlobTarget;
 use super::download_limits::{DownloadLimits, DownloadSlot};
 use super::in_flight::verifying_writer::VerifyingWriter;
 use super::in_flight::{Download, Followable};
@@ -60,6 +62,13 @@ impl Coordinator {
     pub(super) async fn run(&self, download: &Download, state: CoordinatorState, on_failure: impl FnOnce()) {
         // The wait for a slot does not make a download too slow, because a second download would have to wait too.
         let slot = self.limits.lead(&download.requesters, &download.target.view.source).await;
+
+        // The clients may have left during that wait. At an upstream that hangs, their downloads would pile up.
+        let BlobTarget { view, repository, .. } = &download.target;
+        if !download.is_awaited() && self.leader.client.is_failing(view, Circuit::Blobs, repository) {
+            return;
+        }
+
         tokio::select! {
             biased;
             () = self.run_states(download, state, slot, on_failure) => {}

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::health::account::Circuit;
 
 use super::handover::LeaderChanges;
 use crate::fetch::in_flight::Download;
@@ -33,7 +34,7 @@ pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit:
         // slow clients because it cannot buffer on disk, or for a rate limit to end, or for the upstream to prepare the
         // blob.
         let is_waiting = download.spool.is_unbacked()
-            || client.is_rate_limited(&download.target.view, &download.target.repository)
+            || client.pause(&download.target.view, Circuit::Blobs, &download.target.repository).is_some()
             || download.is_being_prepared.load(Ordering::Relaxed);
         let is_stuck = last == Some(progress) && !is_waiting;
         checks = if is_stuck { checks + 1 } else { 0 };

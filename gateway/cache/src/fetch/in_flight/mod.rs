@@ -40,7 +40,6 @@ use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_upstream::error::UpstreamFault;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -449,34 +448,18 @@ impl Download {
         matches!(self.progress.borrow().state, DownloadState::Failed(_) | DownloadState::NotHere(_))
     }
 
-    /// Whether the upstream has refused the blob.
-    pub(super) fn is_refused(&self) -> bool {
-        matches!(&self.progress.borrow().state, DownloadState::Failed(error) if error.denial().is_some())
+    pub(super) fn has_ended(&self) -> bool {
+        !self.progress.borrow().state.is_running()
     }
 
-    /// Describes the mismatch if the download failed because the upstream sent bytes that do not match the digest. This
-    /// includes bytes that another gateway has relayed from the same repository.
-    pub(super) fn damage(&self) -> Option<String> {
-        if self.copied().is_some() || self.is_foreign_to(&self.target) {
-            return None;
-        }
-
-        match &self.progress.borrow().state {
-            DownloadState::Failed(FetchError::Corrupt(mismatch)) => Some(mismatch.to_string()),
-            DownloadState::Failed(FetchError::Upstream { fault: UpstreamFault::Damaged(cause), .. }) => {
-                Some(cause.clone())
-            }
-            _ => None,
-        }
+    /// Why the download has failed, if it has.
+    pub(super) fn error(&self) -> Option<FetchError> {
+        if let DownloadState::Failed(error) = &self.progress.borrow().state { Some(error.clone()) } else { None }
     }
 
     /// The metric label of the download's failure, if it has failed.
     pub(super) fn failure(&self) -> Option<&'static str> {
-        if let DownloadState::Failed(error) = &self.progress.borrow().state {
-            Some(error.download_outcome())
-        } else {
-            None
-        }
+        self.error().map(|error| error.download_outcome())
     }
 
     /// Size of the whole blob, if known.

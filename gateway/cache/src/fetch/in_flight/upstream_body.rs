@@ -45,15 +45,7 @@ impl UpstreamDownload<'_> {
 
     /// Requests the whole blob.
     pub(crate) async fn open(&self) -> Result<UpstreamAnswer<BlobBody>, FetchError> {
-        // The request and its retry share one deadline, because clients are waiting for their response headers.
-        let deadline = &self.deadline();
-        let answer = match self.request(0, deadline).await {
-            // Retry once if the connection dropped or the target of a redirect failed, such as an expired signed URL.
-            // The retry starts at the registry, to get a new redirect.
-            Err(UpstreamFault::Connection(_) | UpstreamFault::RedirectTarget(..)) => self.request(0, deadline).await,
-            answer => answer,
-        };
-        let answer = answer.map_err(|fault| self.upstream_failed(fault))?;
+        let answer = self.request(0, &self.deadline()).await.map_err(|fault| self.upstream_failed(fault))?;
 
         if let UpstreamAnswer::Here(body) = &answer
             && let Some(size) = body.size

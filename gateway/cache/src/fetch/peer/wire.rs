@@ -54,6 +54,8 @@ pub(crate) fn failure_to(failure: &FetchError) -> Option<pb::Failed> {
 }
 
 fn fault_to(fault: &UpstreamFault) -> pb::Failed {
+    let retry_after_ms = fault.retry_after().map(millis);
+    let fault = fault.original();
     let status = match fault {
         UpstreamFault::Status { status, .. }
         | UpstreamFault::CredentialsRefused(status, _)
@@ -74,7 +76,6 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
         | UpstreamFault::Damaged(text)
         | UpstreamFault::BadAnswer(text) => text.clone(),
         UpstreamFault::Denied(denial) => format!("{}: {}", denial.code, denial.message),
-        UpstreamFault::Paused { fault, .. } => fault.exact_reason().to_owned(),
         other => other.to_string(),
     };
 
@@ -82,7 +83,7 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
         reason: fault.exact_reason().to_owned(),
         message,
         status,
-        retry_after_ms: fault.retry_after().map(millis),
+        retry_after_ms,
         explanation: fault.explanation().map(Record::to_message),
     }
 }
@@ -116,16 +117,6 @@ fn fault_from(failed: pb::Failed) -> UpstreamFault {
                 code: code.to_owned(),
                 message: message.to_owned(),
             }))
-        }
-        (reason, _) if reason.starts_with("breaker_") => {
-            let fault = match failed.message.as_str() {
-                "rate_limited" => UpstreamFault::explained(StatusCode::TOO_MANY_REQUESTS, wait, explanation),
-                "timeout" => UpstreamFault::Timeout("it did not respond a moment ago".to_owned()),
-                "connection" => UpstreamFault::Connection("it failed a moment ago".into()),
-                "credentials_refused" => UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED, explanation),
-                _ => UpstreamFault::explained(StatusCode::BAD_GATEWAY, wait, explanation),
-            };
-            UpstreamFault::Paused { fault: Box::new(fault), retry_in: wait.unwrap_or_default() }
         }
         _ => UpstreamFault::BadAnswer(failed.message),
     }

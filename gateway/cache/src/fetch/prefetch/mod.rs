@@ -36,7 +36,7 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_proto::{limits, trace};
 use roadstead_upstream::error::UpstreamAnswer;
-use roadstead_upstream::health::source::Circuit;
+use roadstead_upstream::health::account::Circuit;
 use roadstead_upstream::parallel_ranges::SpeedUpPermit;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

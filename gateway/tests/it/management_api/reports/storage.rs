@@ -124,7 +124,7 @@ async fn what_a_scrub_cannot_repair_is_repaired_by_the_next_one() {
     assert_eq!(scrub().await, [1, 0]);
 
     api.gateway.upstream().set_faults([]);
-    // The circuit breaker of the upstream closes again.
+    // The upstream no longer counts as failing.
     api.gateway.clock.advance(Duration::from_secs(60));
     assert_eq!(scrub().await, [1, 1]);
     assert_eq!(scrub().await, [0, 0]);

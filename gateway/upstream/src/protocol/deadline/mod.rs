@@ -31,6 +31,8 @@ pub struct Deadline {
     total: Duration,
     delay_before: Duration,
     queued: Arc<Mutex<Waits>>,
+    /// When the attempt sent its latest HTTP request. `None` while the next one is queued in this gateway.
+    sent_at: Arc<Mutex<Option<Instant>>>,
     requesters: Requesters,
 }
 
@@ -43,8 +45,6 @@ struct Waits {
     extension: Duration,
     /// The host that the latest HTTP request was sent to. A timeout error names it.
     host: Option<String>,
-    /// When the latest HTTP request was sent.
-    sent_at: Option<Instant>,
 }
 
 impl Waits {
@@ -84,7 +84,17 @@ impl Deadline {
     /// share.
     pub fn of(requesters: &Requesters, total: Duration) -> Self {
         let until = Instant::now() + total;
-        Self { until, total, delay_before: Duration::ZERO, queued: Arc::default(), requesters: requesters.clone() }
+        let requesters = requesters.clone();
+        Self { until, total, delay_before: Duration::ZERO, queued: Arc::default(), sent_at: Arc::default(), requesters }
+    }
+
+    /// The same deadline for one attempt, whose silence is measured apart from that of the others.
+    pub(crate) fn for_attempt(&self) -> Self {
+        Self { sent_at: Arc::default(), ..self.clone() }
+    }
+
+    pub(crate) fn requesters(&self) -> &Requesters {
+        &self.requesters
     }
 
     /// The client that caused the upstream request. Statistics attribute the request to this client.
@@ -137,24 +147,19 @@ impl Deadline {
 
     /// Remembers the host of `url` as the one being waited for, so that a timeout error can name it.
     pub(crate) fn waits_for(&self, url: &Url) {
-        let mut waits = self.queued.lock();
-        waits.host = Some(host_of(url));
-        waits.sent_at = Some(Instant::now());
+        self.queued.lock().host = Some(host_of(url));
+        *self.sent_at.lock() = Some(Instant::now());
     }
 
-    /// The time since the latest HTTP request was sent. It is zero while the next one is queued in this gateway.
-    pub(crate) fn silence(&self) -> Duration {
-        let waits = self.queued.lock();
-        if waits.since.is_some() { Duration::ZERO } else { waits.sent_at.map_or(Duration::MAX, |at| at.elapsed()) }
-    }
-
-    /// Completes when an HTTP request that is sent after `delay` has had no response for `limit`. A sign-in takes several
-    /// of them, and each gets the whole time.
-    pub(crate) async fn silent_for(&self, limit: Duration, delay: Duration) {
-        let mut left = delay + limit;
-        while !left.is_zero() {
-            tokio::time::sleep(left).await;
-            left = limit.saturating_sub(self.silence());
+    /// Completes when an HTTP request has had no response for `limit`. A sign-in takes several of them, and each gets
+    /// the whole time.
+    pub(crate) async fn silent_for(&self, limit: Duration) {
+        loop {
+            let silence = self.sent_at.lock().map_or(Duration::ZERO, |at| at.elapsed());
+            if silence >= limit {
+                return;
+            }
+            tokio::time::sleep(limit - silence).await;
         }
     }
 
@@ -206,6 +211,7 @@ impl Deadline {
     /// # Errors
     /// [`UpstreamFault::QueueFull`] if that takes too long.
     pub(crate) async fn queue<P, F: Future<Output = P>>(&self, take: impl Fn(Requester) -> F) -> Result<P> {
+        *self.sent_at.lock() = None;
         let left = {
             let mut queued = self.queued.lock();
             queued.since = Some(Instant::now());

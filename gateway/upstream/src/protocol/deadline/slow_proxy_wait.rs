@@ -2,7 +2,7 @@
 //! that, for minutes.
 //!
 //! A silent registry is either down or busy with this blob. If it answers a request for `/v2/` meanwhile, it is busy.
-//! The wait then does not count for the circuit breaker, and lasts as long as the blob is needed.
+//! The wait then does not count as a failure, and lasts as long as the blob is needed.
 
 use std::time::Duration;
 

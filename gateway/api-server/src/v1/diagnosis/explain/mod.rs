@@ -375,9 +375,7 @@ async fn gather_findings<'a>(
         by_rules = RuleEffects::of(call, explained, source, history.clone()).await?;
         let permit = &explained.candidate.permit;
         let is_unconfirmed = matches!(foreseen.copy, Some((Freshness::Stale, ..))) && is_failing(call, permit, source);
-        if is_unconfirmed || call.services.admission.cannot_download(permit, source) {
-            by_rules.add_outage(call, explained, source, history).await;
-        }
+        by_rules.add_outage(call, explained, source, history, is_unconfirmed).await;
     }
 
     let digest = match reference {

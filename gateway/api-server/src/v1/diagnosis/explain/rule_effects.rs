@@ -133,6 +133,7 @@ impl RuleEffects {
         Explained { candidates, candidate, is_previous }: Explained<'_>,
         upstream: UpstreamId,
         history: TagHistory,
+        is_unconfirmed: bool,
     ) {
         let Some(served) = self.digest.or(history.first().map(|current| current.digest)) else { return };
         if self.is_pinned || self.denial.is_some() {
@@ -140,6 +141,9 @@ impl RuleEffects {
         }
 
         let admission = &call.services.admission;
+        if !is_unconfirmed && !admission.cannot_download(&candidate.permit, upstream, &served).await {
+            return;
+        }
         if let Some(complete) =
             admission.preview_outage(candidates, candidate, upstream, history, served, is_previous).await
         {
