@@ -113,14 +113,7 @@ impl<C: Cluster> Session<'_, C> {
 
     /// Records the answer to a question, and returns its content.
     async fn ask(&mut self, question: Question, reading: Reading) -> Option<usize> {
-        let digest = |object: usize| self.env.state().catalog.objects[object].digest.clone();
-        let path = match question.target {
-            Target::Tag(tag) => format!("manifests/v{tag}"),
-            Target::Manifest(object) => format!("manifests/{}", digest(object)),
-            Target::Blob(object) => format!("blobs/{}", digest(object)),
-            Target::Tags => "tags/list".to_owned(),
-            Target::Referrers(object) => format!("referrers/{}", digest(object)),
-        };
+        let path = question.target.path(&self.env.state().catalog);
         let uri = format!("{}/{}/{path}", self.address, question.repository);
         let mut request = Request::builder().method(&question.method).uri(uri);
         if question.has_token {

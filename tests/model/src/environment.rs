@@ -11,7 +11,7 @@ use crate::catalog::Catalog;
 use crate::history::{History, Statement, Target};
 use crate::plan::Disturbance;
 use crate::registry::{Registry, RegistryRequest, Reply, header};
-use crate::settings::{REPOSITORIES, Seconds};
+use crate::settings::{NEIGHBOURS, REPOSITORIES, Seconds};
 
 /// How long a silent registry keeps a connection open: longer than a gateway waits for headers.
 pub(crate) const SILENCE: Seconds = 21.0;
@@ -72,7 +72,8 @@ impl Environment {
             let redirected = history.statements.iter().rfind(|said| said.registry == registry && said.target == target);
             let redirected =
                 if url.starts_with("/blobs/") { redirected.and_then(|said| said.repository) } else { None };
-            let repository = REPOSITORIES.into_iter().find(|repository| url.contains(repository)).or(redirected);
+            let mut known = REPOSITORIES.into_iter().chain(NEIGHBOURS);
+            let repository = known.find(|repository| url.contains(repository)).or(redirected);
             let request = RegistryRequest { head, repository, target };
             let Reply { response, meanings, mut bytes, delay } =
                 registries.get_mut(registry)?.answer(&request, catalog);
@@ -81,6 +82,7 @@ impl Environment {
                 let (method, bytes) = (head.method.clone(), std::mem::take(&mut bytes));
                 history.statements.push(Statement {
                     at,
+                    delay,
                     upstream,
                     registry,
                     method,

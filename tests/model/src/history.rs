@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use http::Method;
 
+use crate::catalog::Catalog;
 use crate::names::NamedPull;
 use crate::origin::Visit;
 use crate::plan::{Change, Product};
@@ -19,6 +20,28 @@ pub(crate) enum Target {
     Blob(usize),
     Tags,
     Referrers(usize),
+}
+
+impl Target {
+    /// The number of a manifest or blob that is requested by its digest.
+    pub fn object(self) -> Option<usize> {
+        match self {
+            Self::Manifest(object) | Self::Blob(object) => Some(object),
+            Self::Tag(_) | Self::Tags | Self::Referrers(_) => None,
+        }
+    }
+
+    /// The path of a request, after the repository.
+    pub fn path(self, catalog: &Catalog) -> String {
+        let digest = |object: usize| &catalog.objects[object].digest;
+        match self {
+            Self::Tag(tag) => format!("manifests/v{tag}"),
+            Self::Manifest(object) => format!("manifests/{}", digest(object)),
+            Self::Blob(object) => format!("blobs/{}", digest(object)),
+            Self::Tags => "tags/list".to_owned(),
+            Self::Referrers(object) => format!("referrers/{}", digest(object)),
+        }
+    }
 }
 
 /// What a response of a registry means, by the table in `docs/reference/cache.md#upstream-responses`.
@@ -50,7 +73,10 @@ pub(crate) enum Fault {
 /// A response of a registry to a gateway.
 #[derive(Debug)]
 pub(crate) struct Statement {
+    /// When the request arrived.
     pub at: Seconds,
+    /// How long the registry then stayed silent.
+    pub delay: Seconds,
     pub upstream: usize,
     pub registry: usize,
     pub method: Method,
@@ -61,6 +87,30 @@ pub(crate) struct Statement {
     pub meaning: Meaning,
     /// The requested bytes of a blob that the body has.
     pub bytes: Range<u64>,
+}
+
+impl Statement {
+    /// When the response was sent, or the connection was closed.
+    pub fn ended(&self) -> Seconds {
+        self.at + self.delay
+    }
+
+    pub fn fault(&self) -> Option<Fault> {
+        match self.meaning {
+            Meaning::Fault(fault) => Some(fault),
+            _ => None,
+        }
+    }
+
+    /// Whether the request was for a manifest or blob by its digest.
+    pub fn is_for_part(&self) -> bool {
+        self.target.and_then(Target::object).is_some()
+    }
+
+    /// Whether the request was for the target, or was a sign-in that a request for the target may need.
+    pub fn concerns(&self, repository: Repository, target: Target) -> bool {
+        self.repository.is_none_or(|own| own == repository) && self.target.is_none_or(|own| own == target)
+    }
 }
 
 /// A request of a client.
@@ -128,10 +178,13 @@ impl History {
 
 impl fmt::Display for Statement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { at, upstream, registry, method, meaning, bytes, .. } = self;
+        let Self { at, delay, upstream, registry, method, meaning, bytes, .. } = self;
         let target = self.target.map_or("sign-in".to_owned(), |target| format!("{target:?}"));
         let repository = self.repository.unwrap_or("-");
         write!(f, "{at:.3} upstream {upstream} at r{registry}: {method} {repository} {target}: {meaning:?}")?;
+        if *delay > 0.0 {
+            write!(f, " after {delay} s")?;
+        }
         if bytes.is_empty() { Ok(()) } else { write!(f, ", bytes {bytes:?}") }
     }
 }

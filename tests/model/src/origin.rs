@@ -5,36 +5,37 @@
 //! also fail if a gateway does not ask.
 //!
 //! - While the origin answers, every tag and tag list is the origin's, and an unchanged tag is not downloaded again.
-//! - While it is unsteady, a pull gets the stored image unconfirmed only if its own attempts have all failed or taken
-//!   four seconds, or if the last of five failures in a row at its gateway is recent, or three attempts have got 429.
-//!   A single failure causes no error, unless a download hangs.
-//! - While the host of its layers is down, a tag that has moved can be pulled within four attempts. It gives the new
-//!   image once that host is back.
+//!   That also holds two seconds after an outage, while other repositories and layers are broken, and while the token
+//!   service refuses other clients.
+//! - While it is unsteady or slow, a pull fails or gets an unconfirmed image only because of the requests for what it
+//!   needs itself, or during a pause that the origin has asked for. A single failure causes neither, unless the origin
+//!   is failing or a download hangs.
+//! - While a part of a moved tag's image cannot be downloaded, a retry at the gateway that has found out succeeds.
+//!   The tag gives the new image once that part is back.
 //! - While it fails, every platform that was pulled under a tag can be pulled, and the tag goes back no further than to
-//!   the last image that each platform has had. Tag lists have all pulled tags, and a warning.
+//!   the last image that each platform has had. Tag lists have all pulled tags, and a warning. Once it has hung for
+//!   long enough to be failing, both arrive within a second.
+//!
+//! The origin cannot tell the gateways apart, so a failed request for a tag or blob counts at both.
 
 use std::fmt;
 
-use crate::cluster::GATEWAYS;
 use crate::history::{Fault, Meaning, Statement, Target};
 use crate::plan::Name;
-use crate::settings::{REPOSITORIES, Repository, Seconds};
+use crate::settings::Seconds;
 
 pub(crate) const PLATFORMS: [&str; 2] = ["amd64", "arm64"];
-/// How long a pull with a stored image waits for the origin.
+/// How long a pull with a stored image waits for the origin. A longer silence also counts as a failure.
 pub(crate) const LONGEST_WAIT: Seconds = 4.0;
-/// The failures in a row after which an origin is failing.
+/// How long it waits for an origin that is failing, or for a part whose last download has failed.
+const SHORT_WAIT: Seconds = 1.0;
+/// How long a gateway may answer with the failure of an earlier request for the same tag, blob or list.
+pub(crate) const FAILURE_REUSED: Seconds = 1.0;
+/// The failures in a row after which an origin is failing, and how long the last of them counts.
 const FAILURES_IN_A_ROW: usize = 5;
-/// How many of them may come from one repository, if they are to affect the others.
-const FAILURES_OF_A_REPOSITORY: usize = 3;
-/// After this time, an attempt counts as failed, and its answer is not prompt.
-const OVERDUE: Seconds = 2.0;
+const FAILING_LASTS: Seconds = 10.0;
 /// The 429s in a row after which revalidations pause.
 pub(crate) const LIMITS_IN_A_ROW: usize = 3;
-/// How long failures count. A stuck request becomes one only after two seconds.
-pub(crate) const FAILING_LASTS: Seconds = 12.0;
-/// How long after its `Retry-After` a 429 may still keep a pull from asking.
-const LIMIT_LASTS: Seconds = 3.0;
 
 /// What a client does with a tag.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -59,15 +60,17 @@ pub(crate) enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Health {
     Up,
-    /// It works, but now and then some requests fail, hang, are slow or get 429.
+    /// It works, but is slow, has just been down, or now and then lets some requests fail, hang or get 429.
     Unsteady,
-    /// It works, but the host that it redirects to for layers does not.
-    WithoutLayers,
+    /// It works, but a part of the tag's newest image cannot be downloaded.
+    Incomplete,
     /// It has lost its repositories for a moment, and answers 404.
     Empty,
     /// The same, but it answers 401, as Docker Hub would.
     Denying,
     Down,
+    /// It is down, and has left so many requests unanswered that it is failing at every gateway.
+    Hanging,
 }
 
 /// An action of a client, with all that is needed to judge it.
@@ -81,6 +84,9 @@ pub(crate) struct Visit {
     pub name: Name,
     pub action: Action,
     pub outcome: Outcome,
+    /// The requests whose failure can explain the outcome. For a pull that has failed, that is the one that failed.
+    /// Otherwise it is the tag or list, followed by the parts of the origin's image if the client got another one.
+    pub needs: Vec<Target>,
     pub has_warning: bool,
     pub cache_status: String,
     /// What the same action gets from the origin when it is up.
@@ -96,8 +102,6 @@ pub(crate) struct Visit {
 /// What is known about a visit.
 pub(crate) struct Evidence<'a> {
     pub visit: &'a Visit,
-    /// The gateway whose circuit breakers count.
-    pub gateway: usize,
     /// The visits before it, the oldest first.
     pub earlier: &'a [Visit],
     /// All responses of the origin.
@@ -108,7 +112,7 @@ pub(crate) struct Evidence<'a> {
 type Check = fn(&Evidence<'_>) -> bool;
 
 /// The name of each promise, its quotation from `docs/reference/cache.md`, and its check.
-pub(crate) const PROMISES: [(&str, &str, Check); 6] = [
+pub(crate) const PROMISES: [(&str, &str, Check); 8] = [
     (
         "the origin's answer",
         "A pull of a tag gets what the upstream would give … a pull that starts two seconds after a push gets the new image",
@@ -117,10 +121,22 @@ pub(crate) const PROMISES: [(&str, &str, Check); 6] = [
     (
         "unconfirmed image",
         "A pull gets the stored image unconfirmed only in these cases … \
-         Its own attempts have all failed, or have taken four seconds. … \
-         five attempts in a row have failed, the last one within ten seconds, with no prompt answer since … \
-         which takes three 429s in a row",
+         The revalidation that it has sent or joined has failed, or has taken four seconds. \
+         A failure is reused for a second at most … and has not answered within a second … \
+         The failures of other images are no reason to fall back.",
         is_confirmed_or_excused,
+    ),
+    (
+        "failed pull",
+        "or joins the request that is running for the same tag, layer or list. \
+         No pull fails or gets an old image because other requests have failed",
+        fails_only_by_itself,
+    ),
+    (
+        "wait for a hanging origin",
+        "after five attempts in a row that got a 5xx, a firewall's page, no connection or four seconds of silence … \
+         A pull that has a stored image or list … waits for one second instead of four or more",
+        is_prompt_while_hanging,
     ),
     (
         "single failure",
@@ -131,7 +147,7 @@ pub(crate) const PROMISES: [(&str, &str, Check); 6] = [
     (
         "pulled image in an outage",
         "Until the new image is stored for all platforms in use, the tag serves the newest earlier image that is … \
-         The pull that discovers a failure of layers can fail, but its retry gets the earlier image. … \
+         The pull that discovers a failed part can fail, but its retry at that gateway gets the earlier image. … \
          A registry that is about to fail sometimes answers 404 or 401 first, so neither costs the stored image",
         survives_outage,
     ),
@@ -146,185 +162,150 @@ pub(crate) const PROMISES: [(&str, &str, Check); 6] = [
 
 fn is_answer_of_origin(Evidence { visit, .. }: &Evidence<'_>) -> bool {
     match visit.health {
-        Health::Up => visit.outcome == visit.at_origin && !visit.has_warning && !visit.is_unconfirmed(),
+        Health::Up => visit.is_current(),
         Health::Empty => visit.outcome == Outcome::NotFound,
-        Health::Unsteady | Health::WithoutLayers | Health::Denying | Health::Down => true,
+        Health::Unsteady | Health::Incomplete | Health::Denying | Health::Down | Health::Hanging => true,
     }
 }
 
 fn is_confirmed_or_excused(evidence: &Evidence<'_>) -> bool {
     let visit = evidence.visit;
-    let is_old = matches!(visit.outcome, Outcome::Image(_)) && visit.outcome != visit.at_origin;
-    if visit.health != Health::Unsteady || visit.action == Action::List || !(is_old || visit.is_unconfirmed()) {
+    if visit.health != Health::Unsteady || visit.is_current() || visit.has_failed() {
         return true;
     }
 
-    let attempts = evidence.between(visit.began, visit.answered);
-    let have_all_failed = faults(attempts).count() >= 2 && attempts.last().and_then(fault).is_some();
-    let has_waited = visit.duration() >= LONGEST_WAIT - evidence.tolerance;
-    let lacks_new_image = is_old && evidence.are_blobs_failing();
-    visit.is_unconfirmed()
-        && (have_all_failed || has_waited || evidence.is_failing() || evidence.is_limited() || lacks_new_image)
+    visit.is_unconfirmed() && (evidence.own_failures() > 0 || evidence.has_waited() || evidence.is_paused())
 }
 
-/// A pull fails only if several requests have failed, or one that is no revalidation has hung.
+fn fails_only_by_itself(evidence: &Evidence<'_>) -> bool {
+    let visit = evidence.visit;
+    if visit.health != Health::Unsteady || !visit.has_failed() {
+        return true;
+    }
+
+    evidence.own_failures() > 0 || evidence.has_met_silence() || evidence.is_paused()
+}
+
 fn hides_single_failure(evidence: &Evidence<'_>) -> bool {
     let visit = evidence.visit;
-    let has_failed = visit.outcome != visit.at_origin && !matches!(visit.outcome, Outcome::Image(_));
-    if visit.health != Health::Unsteady || visit.action == Action::List || !has_failed {
+    if visit.health != Health::Unsteady || visit.is_current() || visit.action == Action::List {
         return true;
     }
 
-    let met: Vec<Fault> = faults(evidence.between(visit.began, visit.ended)).collect();
-    // The requests that follow the tag go to any gateway.
-    let is_paused = (0..GATEWAYS)
-        .map(|gateway| Evidence { gateway, ..*evidence })
-        .any(|evidence| evidence.is_failing() || evidence.is_limited() || evidence.are_blobs_failing());
-    met.len() >= 2 || met.contains(&Fault::Timeout) || is_paused
+    let was_delayed = if visit.has_failed() { evidence.has_met_silence() } else { evidence.has_waited() };
+    evidence.own_failures() != 1 || was_delayed || evidence.may_be_failing() || evidence.is_paused()
 }
 
-fn fault(said: &Statement) -> Option<Fault> {
-    match said.meaning {
-        Meaning::Fault(fault) => Some(fault),
-        _ => None,
-    }
-}
-
-fn faults(statements: &[Statement]) -> impl Iterator<Item = Fault> {
-    statements.iter().filter_map(fault)
-}
-
-/// How an attempt to get a tag, a manifest or a list has ended.
-struct Attempt {
-    at: Seconds,
-    /// `None` for `/v2/`, which any repository may need.
-    repository: Option<Repository>,
-    has_failed: bool,
+fn is_prompt_while_hanging(&Evidence { visit, tolerance, .. }: &Evidence<'_>) -> bool {
+    let is_stored = matches!(visit.outcome, Outcome::Image(_) | Outcome::Tags(_));
+    visit.health != Health::Hanging || !is_stored || visit.ended - visit.began <= SHORT_WAIT + tolerance
 }
 
 impl Evidence<'_> {
-    fn between(&self, from: Seconds, to: Seconds) -> &[Statement] {
-        let first = self.statements.partition_point(|said| said.at < from);
-        &self.statements[first..self.statements.partition_point(|said| said.at <= to)]
+    /// The requests that have reached the origin until the client had its outcome.
+    fn so_far(&self) -> impl Iterator<Item = &Statement> + Clone {
+        let until = if self.visit.has_failed() { self.visit.ended } else { self.visit.answered };
+        self.statements[..self.statements.partition_point(|said| said.at <= until)].iter()
     }
 
-    /// The visits to the gateway so far, which may include this one.
-    fn own_visits(&self) -> impl Iterator<Item = &Visit> {
-        self.earlier.iter().chain([self.visit]).filter(|other| other.gateway == self.gateway)
+    /// Those of them that were for something that the visit needs.
+    fn own(&self) -> impl Iterator<Item = &Statement> {
+        let Visit { name: (repository, _), needs, .. } = self.visit;
+        self.so_far().filter(move |said| needs.iter().any(|target| said.concerns(repository, *target)))
     }
 
-    fn other_visits(&self) -> impl Iterator<Item = &Visit> {
-        self.earlier.iter().filter(|other| other.gateway != self.gateway)
+    /// Whether the visit began at most `duration` after `time`.
+    fn is_within(&self, duration: Seconds, time: Seconds) -> bool {
+        self.visit.began <= time + duration + self.tolerance
     }
 
-    /// When the gateway last had a tag of the repository confirmed. No earlier failure counts.
-    fn last_confirmation(&self) -> Seconds {
-        let confirmations = self.own_visits().filter(|own| {
-            own.name.0 == self.visit.name.0 && own.cache_status.contains("revalidated") && own.duration() < 0.5
-        });
-        confirmations.map(|own| own.answered).filter(|at| *at <= self.visit.began).fold(0.0, Seconds::max)
+    /// How many of its own requests have ended in an error, including those whose failure it may reuse.
+    fn own_failures(&self) -> usize {
+        let errors = self.own().filter(|said| said.fault().is_some_and(|fault| fault != Fault::Timeout));
+        errors.filter(|said| self.is_within(FAILURE_REUSED, said.at)).count()
     }
 
-    /// What the gateway's circuit breaker for manifests has seen, in order. Blobs have a breaker of their own, and a
-    /// token is only a step of an attempt. The origin cannot tell the gateways apart, so a failure counts unless it
-    /// belongs to a visit to the other gateway, and an answer only if it belongs to a visit to this one.
-    fn attempts(&self) -> Vec<Attempt> {
-        let since = self.last_confirmation();
-        let is_for_other = |said: &Statement| {
-            // A revalidation outlives its pull.
-            self.other_visits().any(|other| other.has_asked_for(said, 0.0))
-                && !self.own_visits().any(|own| own.has_asked_for(said, LONGEST_WAIT))
+    /// Whether the visit has sent or joined a request that hangs.
+    fn has_met_silence(&self) -> bool {
+        self.own().any(|said| said.fault() == Some(Fault::Timeout) && self.is_within(0.0, said.ended()))
+    }
+
+    /// Whether the client has waited for as long as is promised, for a request that the origin did not answer in time.
+    fn has_waited(&self) -> bool {
+        let visit = self.visit;
+        let has_part_failed = self.own().any(|said| said.fault().is_some() && said.is_for_part());
+        let wait = if has_part_failed || self.may_be_failing() { SHORT_WAIT } else { LONGEST_WAIT };
+
+        // A list or a download is shared for as long as it runs, but a revalidation only for a second.
+        let is_shared = |said: &Statement| said.target == Some(Target::Tags) || said.is_for_part();
+        let is_awaited = |said: &Statement| {
+            self.is_within(FAILURE_REUSED, said.at) || (is_shared(said) && self.is_within(0.0, said.ended()))
         };
-        let failures = (self.between(since, self.visit.answered).iter())
-            .filter(|said| {
-                fault(said).is_some() && !matches!(said.target, Some(Target::Blob(_))) && !is_for_other(said)
-            })
-            .map(|said| Attempt { at: said.at, repository: said.repository, has_failed: true });
+        let is_late = self.own().any(|said| said.delay > 0.0 && is_awaited(said));
 
-        let others = self.own_visits().filter(|own| own.began >= since).filter_map(|own| {
-            let (statements, repository) = (self.between(own.began, own.answered), Some(own.name.0));
-            if own.duration() >= OVERDUE {
-                let is_only_slow = own.action != Action::List && faults(statements).next().is_none();
-                return is_only_slow.then_some(Attempt { at: own.began + OVERDUE, repository, has_failed: true });
-            }
-            let is_answer = |said: &&Statement| matches!(said.meaning, Meaning::Here(_) | Meaning::NotHere);
-            let answer = statements.iter().filter(is_answer).rfind(|said| own.has_asked_for(said, 0.0))?;
-            (!own.is_unconfirmed()).then_some(Attempt { at: answer.at, repository, has_failed: false })
-        });
-
-        let mut attempts: Vec<Attempt> = failures.chain(others).collect();
-        attempts.sort_by(|a, b| a.at.total_cmp(&b.at));
-        attempts
+        // The clocks of the client and the gateway may differ by a few milliseconds.
+        visit.answered - visit.began >= wait - 0.05 && is_late && !self.is_answered_within(wait)
     }
 
-    /// Whether five attempts in a row have failed, in the visit's repository or across several. Only the last one has
-    /// to be recent: the others may be from an outage after which the gateway has not asked again.
-    fn is_failing(&self) -> bool {
-        let mut in_repository = 0;
-        let mut in_origin = [0; REPOSITORIES.len()];
-        self.attempts().into_iter().any(|Attempt { at, repository, has_failed }| {
-            let concerns = |name| repository.is_none_or(|repository| repository == name);
-            if concerns(self.visit.name.0) {
-                in_repository = if has_failed { in_repository + 1 } else { 0 };
-            }
-            for (failures, name) in in_origin.iter_mut().zip(REPOSITORIES) {
-                let one_more = FAILURES_OF_A_REPOSITORY.min(*failures + usize::from(concerns(name)));
-                *failures = if has_failed { one_more } else { 0 };
-            }
-
-            let is_full = (concerns(self.visit.name.0) && in_repository >= FAILURES_IN_A_ROW)
-                || in_origin.iter().sum::<usize>() >= FAILURES_IN_A_ROW;
-            is_full && self.is_recent(at, FAILING_LASTS)
-        })
-    }
-
-    fn is_limited(&self) -> bool {
-        self.ends_of_rows(LIMITS_IN_A_ROW).any(
-            |said| matches!(fault(said), Some(Fault::RateLimited(wait)) if self.is_recent(said.at, wait + LIMIT_LASTS)),
-        )
-    }
-
-    fn are_blobs_failing(&self) -> bool {
-        self.ends_of_rows(FAILURES_IN_A_ROW)
-            .any(|said| matches!(said.target, None | Some(Target::Blob(_))) && self.is_recent(said.at, FAILING_LASTS))
-    }
-
-    /// The faults that end a row of at least `length` faults of any kind.
-    fn ends_of_rows(&self, length: usize) -> impl Iterator<Item = &Statement> {
-        // Each gateway counts for itself, so an answer to the other one does not interrupt the row.
-        let is_for_other = |said: &Statement| {
-            fault(said).is_none() && self.other_visits().any(|other| other.began < said.at && said.at <= other.ended)
+    /// Whether the origin has told the tag's digest or the list in time, and nothing has gone wrong besides.
+    fn is_answered_within(&self, wait: Seconds) -> bool {
+        let visit = self.visit;
+        let is_answer = |said: &Statement| {
+            let tells_all = said.target == Some(Target::Tags) || visit.downloads.is_some();
+            let is_in_time = visit.began < said.at && said.ended() < visit.began + wait - self.tolerance;
+            matches!(said.meaning, Meaning::Here(_)) && tells_all && is_in_time
         };
+        let is_obstacle =
+            |said: &Statement| said.fault().is_some() && (said.is_for_part() || said.ended() > visit.began);
+        self.own().any(is_answer) && !self.own().any(is_obstacle)
+    }
 
+    /// The faults since the gateway last had a tag of the repository confirmed, which ends every row of them.
+    fn row_of_faults(&self) -> impl Iterator<Item = (&Statement, Fault)> + Clone {
+        let visit = self.visit;
+        let confirmation = self.earlier.iter().rfind(|other| {
+            (other.gateway, other.name.0) == (visit.gateway, visit.name.0) && other.cache_status.contains("revalidated")
+        });
+        // Blobs are counted separately, and any gateway may have been asked for them.
+        let is_about_part = visit.has_failed() || visit.needs.len() > 1;
+        let since = confirmation.filter(|_| !is_about_part).map_or(0.0, |confirmation| confirmation.began);
+        self.so_far().filter(move |said| said.ended() >= since).filter_map(|said| Some((said, said.fault()?)))
+    }
+
+    /// This excuses no failure and no old image by itself, but only a shorter wait and a missing repeat.
+    fn may_be_failing(&self) -> bool {
+        let mut failures = self.row_of_faults().filter(|(_, fault)| !matches!(fault, Fault::RateLimited(_)));
+        failures.clone().count() >= FAILURES_IN_A_ROW
+            && failures.any(|(said, _)| self.is_within(FAILING_LASTS, said.ended()))
+    }
+
+    /// Whether the token service or the visit's namespace has asked for a pause that has not ended yet.
+    fn is_paused(&self) -> bool {
+        let namespace = self.visit.name.0.split('/').next();
         let mut in_a_row = 0;
-        let statements = self.between(self.last_confirmation(), self.visit.answered).iter();
-        statements.filter(move |said| !is_for_other(said)).filter(move |said| {
-            in_a_row = if fault(said).is_some() { in_a_row + 1 } else { 0 };
-            in_a_row >= length
-        })
-    }
+        self.row_of_faults().any(|(said, fault)| {
+            let Fault::RateLimited(wait) = fault else { return false };
+            let is_in_namespace = said.repository.is_some_and(|other| other.split('/').next() == namespace);
+            in_a_row += usize::from(is_in_namespace);
 
-    fn is_recent(&self, at: Seconds, lasts: Seconds) -> bool {
-        self.visit.began <= at + lasts + self.tolerance
+            let pauses = said.target.is_none() || (is_in_namespace && in_a_row >= LIMITS_IN_A_ROW);
+            pauses && self.is_within(wait, said.at)
+        })
     }
 }
 
 impl Visit {
     fn is_unconfirmed(&self) -> bool {
-        self.cache_status.contains("ttl=")
+        self.has_warning || self.cache_status.contains("ttl=")
     }
 
-    /// How long the client has waited for the tag or the list.
-    fn duration(&self) -> Seconds {
-        self.answered - self.began
+    /// Whether the client has got what the origin has, and the origin has confirmed it.
+    fn is_current(&self) -> bool {
+        self.outcome == self.at_origin && !self.is_unconfirmed()
     }
 
-    /// Whether the statement is about this tag or list, and was made while the client waited, or up to `after` later.
-    fn has_asked_for(&self, said: &Statement, after: Seconds) -> bool {
-        let target = if self.action == Action::List { Target::Tags } else { Target::Tag(self.name.1) };
-        (said.repository, said.target) == (Some(self.name.0), Some(target))
-            && self.began < said.at
-            && said.at <= self.answered + after
+    fn has_failed(&self) -> bool {
+        self.outcome != self.at_origin && matches!(self.outcome, Outcome::NotFound | Outcome::Failed(_))
     }
 }
 
@@ -346,7 +327,7 @@ fn survives_outage(&Evidence { visit, earlier, .. }: &Evidence<'_>) -> bool {
     };
     // A token from before the denial still gets 404 for a deleted tag.
     let is_still_deleted =
-        matches!(visit.health, Health::Denying | Health::WithoutLayers) && visit.at_origin == Outcome::NotFound;
+        matches!(visit.health, Health::Denying | Health::Incomplete) && visit.at_origin == Outcome::NotFound;
     if matches!(visit.health, Health::Up | Health::Unsteady | Health::Empty) || is_still_deleted || !is_promised {
         return true;
     }
@@ -357,7 +338,7 @@ fn survives_outage(&Evidence { visit, earlier, .. }: &Evidence<'_>) -> bool {
 }
 
 fn is_listed_in_outage(&Evidence { visit, earlier, .. }: &Evidence<'_>) -> bool {
-    if visit.health != Health::Down || visit.action != Action::List {
+    if !matches!(visit.health, Health::Down | Health::Hanging) || visit.action != Action::List {
         return true;
     }
 
@@ -392,106 +373,137 @@ mod tests {
     use http::Method;
 
     use super::*;
+    use crate::settings::Repository;
 
     const APP: Repository = "team/app";
     const BASE: Repository = "library/base";
+    const TAG: Option<Target> = Some(Target::Tag(1));
+    const OTHER_TAG: Option<Target> = Some(Target::Tag(2));
+    const LAYER: Target = Target::Blob(7);
+    const NOW: Seconds = 100.0;
 
-    #[derive(Default)]
-    struct Story {
-        now: Seconds,
-        visits: Vec<Visit>,
-        statements: Vec<Statement>,
+    /// Requests that arrive at the same time, which is relative to the start of the visit.
+    fn faults(
+        count: usize,
+        at: Seconds,
+        repository: Repository,
+        target: Option<Target>,
+        fault: Fault,
+    ) -> Vec<Statement> {
+        let delay = if fault == Fault::Timeout { 21.0 } else { 0.0 };
+        (0..count).map(|_| statement(at, delay, repository, target, Meaning::Fault(fault))).collect()
     }
 
-    impl Story {
-        /// Gateway 0 has seen both repositories fail, and has had no pull for 40 seconds.
-        fn after_outage() -> Self {
-            Self::default().failure(0, APP).failure(0, BASE).wait(40.0)
+    fn errors(count: usize, at: Seconds, repository: Repository, target: Option<Target>) -> Vec<Statement> {
+        faults(count, at, repository, target, Fault::Outage)
+    }
+
+    fn slow_answer(delay: Seconds) -> Vec<Statement> {
+        vec![statement(0.01, delay, APP, TAG, Meaning::Here(vec![2]))]
+    }
+
+    fn statement(
+        at: Seconds,
+        delay: Seconds,
+        repository: Repository,
+        target: Option<Target>,
+        meaning: Meaning,
+    ) -> Statement {
+        let (at, method, repository) = (NOW + at, Method::GET, Some(repository));
+        Statement { at, delay, upstream: 0, registry: 0, method, repository, target, meaning, bytes: 0..0 }
+    }
+
+    /// A pull that gets the previous image of a tag that has moved.
+    fn old_image(after: Seconds) -> Visit {
+        Visit {
+            began: NOW,
+            answered: NOW + after,
+            ended: NOW + after,
+            gateway: 0,
+            name: (APP, 1),
+            action: Action::Pull(0),
+            outcome: Outcome::Image(1),
+            needs: vec![Target::Tag(1), LAYER],
+            has_warning: false,
+            cache_status: "hit; ttl=-9".to_owned(),
+            at_origin: Outcome::Image(2),
+            health: Health::Unsteady,
+            pushed: vec![1, 2],
+            downloads: Some(0),
+        }
+    }
+
+    fn failed_layer() -> Visit {
+        Visit { outcome: Outcome::Failed(502), needs: vec![LAYER], ..old_image(0.5) }
+    }
+
+    fn violations(visit: &Visit, statements: &[Statement]) -> Vec<&'static str> {
+        let evidence = Evidence { visit, earlier: &[], statements, tolerance: 0.0 };
+        PROMISES.into_iter().filter(|(.., check)| !check(&evidence)).map(|(name, ..)| name).collect()
+    }
+
+    fn and(mut first: Vec<Statement>, second: Vec<Statement>) -> Vec<Statement> {
+        first.extend(second);
+        first
+    }
+
+    #[test]
+    fn the_failures_of_other_requests_excuse_nothing() {
+        let other_layer = Some(Target::Blob(8));
+
+        for (case, visit, statements) in [
+            ("another tag", old_image(0.0), errors(9, -0.5, APP, OTHER_TAG)),
+            ("another image's layer", old_image(0.0), errors(9, -0.5, APP, other_layer)),
+            ("another repository's token", old_image(0.0), errors(9, -0.5, BASE, None)),
+            ("an outage that is over", old_image(0.0), errors(9, -1.5, APP, TAG)),
+            ("a limit in another namespace", old_image(0.0), faults(9, -0.5, BASE, TAG, Fault::RateLimited(5.0))),
+            ("two 429s", old_image(0.0), faults(2, -0.5, APP, OTHER_TAG, Fault::RateLimited(5.0))),
+            ("a revalidation that still hangs", old_image(4.0), faults(9, -5.0, APP, TAG, Fault::Timeout)),
+        ] {
+            assert_eq!(violations(&visit, &statements), ["unconfirmed image"], "{case}");
         }
 
-        fn wait(mut self, seconds: Seconds) -> Self {
-            self.now += seconds;
-            self
-        }
+        assert_eq!(violations(&failed_layer(), &errors(9, -0.5, APP, other_layer)), ["failed pull"]);
+        assert_eq!(violations(&failed_layer(), &errors(9, -1.5, APP, Some(LAYER))), ["failed pull"]);
+    }
 
-        fn say(mut self, repository: Repository, target: Option<Target>, meaning: Meaning) -> Self {
-            let (at, method, repository) = (self.now + 0.01, Method::GET, Some(repository));
-            let said = Statement { at, upstream: 0, registry: 0, method, repository, target, meaning, bytes: 0..0 };
-            self.statements.push(said);
-            self.wait(0.02)
-        }
+    #[test]
+    fn a_slow_origin_is_waited_for() {
+        assert_eq!(violations(&old_image(0.0), &slow_answer(2.3)), ["unconfirmed image"]);
+        assert_eq!(violations(&old_image(1.0), &slow_answer(2.3)), ["unconfirmed image"]);
+        assert_eq!(violations(&old_image(4.0), &slow_answer(3.5)), ["unconfirmed image"]);
+    }
 
-        /// A look-up of an unchanged tag, which lasts as long as `meanwhile`.
-        fn visit(self, gateway: usize, name: Name, status: &str, meanwhile: impl FnOnce(Self) -> Self) -> Self {
-            let began = self.now;
-            let mut story = meanwhile(self);
-            story.visits.push(Visit {
-                began,
-                answered: story.now,
-                ended: story.now,
-                gateway,
-                name,
-                action: Action::LookUp,
-                outcome: Outcome::Image(1),
-                has_warning: false,
-                cache_status: status.to_owned(),
-                at_origin: Outcome::Image(1),
-                health: Health::Unsteady,
-                pushed: vec![1],
-                downloads: None,
-            });
-            story
-        }
+    #[test]
+    fn a_single_failure_is_repeated() {
+        assert_eq!(violations(&old_image(0.1), &errors(1, 0.01, APP, TAG)), ["single failure"]);
+        assert_eq!(violations(&failed_layer(), &errors(1, 0.01, APP, Some(LAYER))), ["single failure"]);
+    }
 
-        /// A look-up that gets a token, and then fails three times.
-        fn failure(self, gateway: usize, repository: Repository) -> Self {
-            let fail = |story: Self, _| story.say(repository, Some(Target::Tag(1)), Meaning::Fault(Fault::Outage));
-            self.visit(gateway, (repository, 1), "hit; ttl=-9", |story| {
-                (0..3).fold(story.say(repository, None, Meaning::Nothing), fail)
-            })
-        }
+    #[test]
+    fn the_documented_exceptions_are_accepted() {
+        let failing = || errors(5, -3.0, APP, OTHER_TAG);
 
-        fn answer(self, gateway: usize, repository: Repository) -> Self {
-            self.visit(gateway, (repository, 1), "fwd=uri-miss", |story| {
-                story.say(repository, Some(Target::Tag(1)), Meaning::Here(vec![1]))
-            })
-        }
-
-        /// Whether gateway 0 may now serve a tag of `APP` without asking.
-        fn excuses_unconfirmed_image(self) -> bool {
-            let Self { visits, statements, .. } = self.visit(0, (APP, 2), "hit; ttl=-9", |story| story);
-            let (visit, earlier) = visits.split_last().unwrap();
-            is_confirmed_or_excused(&Evidence { visit, gateway: 0, earlier, statements: &statements, tolerance: 0.0 })
+        for (case, visit, statements) in [
+            ("its own attempts", old_image(0.4), errors(3, 0.01, APP, TAG)),
+            ("a reused failure", old_image(0.0), errors(3, -0.9, APP, TAG)),
+            ("a layer of the new image", old_image(0.4), errors(3, 0.01, APP, Some(LAYER))),
+            ("its own layer", failed_layer(), errors(3, 0.01, APP, Some(LAYER))),
+            ("four seconds", old_image(4.0), slow_answer(5.0)),
+            ("one second while failing", old_image(1.0), and(failing(), slow_answer(2.3))),
+            ("no repeat while failing", old_image(0.1), and(failing(), errors(1, 0.01, APP, TAG))),
+            ("three 429s", old_image(0.0), faults(3, -3.0, APP, OTHER_TAG, Fault::RateLimited(5.0))),
+            ("a pause of the token service", old_image(0.0), faults(1, -3.0, BASE, None, Fault::RateLimited(5.0))),
+        ] {
+            assert_eq!(violations(&visit, &statements), [""; 0], "{case}");
         }
     }
 
     #[test]
-    fn a_row_of_failures_lasts_until_the_gateway_itself_gets_an_answer() {
-        let blob = |story: Story| story.say(APP, Some(Target::Blob(2)), Meaning::Here(vec![2]));
-        let slow = |story: Story| story.visit(0, (BASE, 1), "hit; ttl=-9", |story| story.wait(2.1));
+    fn a_hanging_origin_is_waited_for_only_briefly() {
+        let while_hanging = |wait| Visit { health: Health::Hanging, ..old_image(wait) };
 
-        for (case, story) in [
-            ("a token, a blob and the other gateway", blob(Story::after_outage()).answer(1, APP).failure(0, BASE)),
-            ("an overdue attempt", slow(Story::after_outage())),
-            ("a healthy neighbour", Story::default().failure(0, APP).answer(0, BASE).failure(0, APP)),
-        ] {
-            assert!(story.excuses_unconfirmed_image(), "{case}");
-        }
-    }
-
-    #[test]
-    fn a_breaker_that_opens_without_cause_is_caught() {
-        let blob = |story: Story, _| story.say(APP, Some(Target::Blob(2)), Meaning::Fault(Fault::Outage));
-
-        for (case, story) in [
-            ("one pull", Story::default().failure(0, APP)),
-            ("no recent failure", Story::after_outage()),
-            ("an answer since the outage", Story::after_outage().answer(0, BASE).failure(0, BASE)),
-            ("another repository", Story::default().failure(0, BASE).failure(0, BASE)),
-            ("the other gateway", Story::default().failure(1, APP).failure(1, BASE)),
-            ("blobs", (0..6).fold(Story::default(), blob)),
-        ] {
-            assert!(!story.excuses_unconfirmed_image(), "{case}");
-        }
+        assert_eq!(violations(&while_hanging(1.0), &[]), [""; 0]);
+        assert_eq!(violations(&while_hanging(4.0), &[]), ["wait for a hanging origin"]);
     }
 }

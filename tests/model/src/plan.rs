@@ -100,12 +100,14 @@ pub(crate) enum Disturbance {
     ServerError,
     ClosedConnection,
     Silence,
-    /// The regular response, but late.
-    Slowness,
+    /// The regular response, but after this time.
+    Slowness(Seconds),
     /// Only the host that layers are redirected to answers 503.
     LayerHostDown,
     /// 429 with this `Retry-After`.
     RateLimit(u16),
+    /// The same, but only from the token endpoint.
+    TokenLimit(u16),
     /// A proxy answers everything with a page of this status.
     Page(u16),
     /// A proxy answers only for the token endpoint, with this status.

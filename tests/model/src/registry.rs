@@ -19,8 +19,6 @@ use crate::plan::{BodyFault, Disturbance, Name, Product, Quirk, RegistryChange, 
 use crate::settings::{Repository, Seconds};
 
 const BUDGET_WINDOW: Seconds = 10.0;
-/// How long a slow response takes. That is less than the two seconds after which a gateway counts a request as failed.
-const SLOWNESS: Seconds = 1.3;
 /// The size of a layer that is not pushed for its size.
 pub(crate) const SMALL_LAYER: u64 = 32;
 
@@ -41,6 +39,24 @@ pub(crate) struct Reply {
     pub delay: Seconds,
 }
 
+/// A part of a registry that fails while the rest works.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Broken {
+    Repository(Repository),
+    /// A manifest or blob.
+    Object(usize),
+}
+
+impl Broken {
+    fn affects(self, request: &RegistryRequest<'_>) -> bool {
+        match (self, request.target) {
+            (Self::Repository(repository), Some(_)) => request.repository == Some(repository),
+            (Self::Object(broken), Some(Target::Manifest(object) | Target::Blob(object))) => object == broken,
+            _ => false,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Images {
     tags: BTreeMap<usize, usize>,
@@ -55,6 +71,8 @@ pub(crate) struct Registry {
     pub credentials: Credentials,
     product: Product,
     pub disturbance: Option<Disturbance>,
+    /// The parts that fail, and how.
+    pub broken: Vec<(Broken, Disturbance)>,
     /// Each of the next requests takes one, unless it is for a list.
     pub mishaps: VecDeque<Option<Disturbance>>,
     /// Each of the next bodies takes one, with the percentage of the body at which it strikes.
@@ -95,6 +113,7 @@ impl Registry {
             credentials: Credentials::new("user", format!("secret-{number}")),
             product,
             disturbance: None,
+            broken: Vec::new(),
             mishaps: VecDeque::new(),
             body_faults: VecDeque::new(),
             repositories: BTreeMap::new(),
@@ -108,6 +127,13 @@ impl Registry {
     pub fn new_user(&mut self) {
         self.credentials.user.push('+');
         self.apply_credentials();
+    }
+
+    /// Revokes all tokens. New ones are valid for this many seconds.
+    pub fn reissue_tokens(&mut self, lifetime: u64) {
+        self.product.token_lifetime = lifetime;
+        self.apply_credentials();
+        self.server.revoke_tokens();
     }
 
     fn apply_credentials(&self) {
@@ -207,7 +233,7 @@ impl Registry {
         let response = self.server.exchange(request.head, &effect);
         let delay = match disturbance {
             Some(Disturbance::Silence) => SILENCE,
-            Some(Disturbance::Slowness) => SLOWNESS,
+            Some(Disturbance::Slowness(delay)) => delay,
             _ => 0.0,
         };
         let mut reply = Reply { response, meanings: vec![meaning], bytes: 0..0, delay };
@@ -236,6 +262,10 @@ impl Registry {
         let is_for_list = matches!(request.target, Some(Target::Tags | Target::Referrers(_)));
         if !is_for_list && let Some(mishap) = self.mishaps.pop_front() {
             return mishap;
+        }
+
+        if let Some((_, disturbance)) = self.broken.iter().find(|(part, _)| part.affects(request)) {
+            return Some(*disturbance);
         }
 
         let is_for_layer_host = request.head.uri.path().starts_with("/blobs/");
@@ -392,11 +422,13 @@ fn disturb(disturbance: Disturbance, request: &RegistryRequest<'_>) -> Option<(E
     // A gateway cannot tell whether the denial of a firewall is about its password.
     let has_password = !is_for_token && header(&request.head.headers, "authorization").starts_with("Basic ");
     let page = |status| Injected::bare_status(status, "<html>not now").effect;
+    let limit = |wait: u16| (error(429, "TOOMANYREQUESTS"), Fault::RateLimited(wait.into()));
     Some(match disturbance {
         Disturbance::ServerError | Disturbance::LayerHostDown => (page(503), Fault::Outage),
         Disturbance::ClosedConnection => (Effect::Disconnect, Fault::Outage),
         Disturbance::Silence => (Effect::Disconnect, Fault::Timeout),
-        Disturbance::RateLimit(wait) => (error(429, "TOOMANYREQUESTS"), Fault::RateLimited(wait.into())),
+        Disturbance::RateLimit(wait) => limit(wait),
+        Disturbance::TokenLimit(wait) if is_for_token => limit(wait),
         Disturbance::Page(status) => (page(status), Fault::Other),
         Disturbance::TokenPage(status) if is_for_token => (page(status), Fault::Other),
         Disturbance::Firewall if has_password => (error(403, "DENIED"), Fault::CredentialsRefused),

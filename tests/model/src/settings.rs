@@ -6,6 +6,8 @@ pub(crate) type Repository = &'static str;
 
 /// Every registry may have these repositories, each with content of its own.
 pub(crate) const REPOSITORIES: [Repository; 2] = ["team/app", "library/base"];
+/// Repositories in the same namespaces, for the clients whose pulls fail beside those that are judged.
+pub(crate) const NEIGHBOURS: [Repository; 2] = ["team/legacy", "library/legacy"];
 pub(crate) const UPSTREAMS: usize = 3;
 
 #[derive(Debug, Clone)]

@@ -4,13 +4,12 @@ use http::Method;
 use serde_json::Value;
 
 use super::case::{
-    Case, FAULT_CACHED, LOOKUP, MINUTE, SPREAD, STAGGER, empties_cache, is_denial, is_here, is_not_here, reroutes,
-    stores_credentials,
+    Case, LOOKUP, MINUTE, SPREAD, empties_cache, is_denial, is_here, is_not_here, reroutes, stores_credentials,
 };
 use super::{AnswerPromise, Promise, only_if};
 use crate::cluster::REQUEST_TIMEOUT;
 use crate::history::{Answer, Fault, Meaning, Target};
-use crate::origin::LONGEST_WAIT;
+use crate::origin::{FAILURE_REUSED, LONGEST_WAIT};
 use crate::plan::{Change, RegistryChange};
 use crate::settings::{Seconds, Upstream};
 
@@ -27,6 +26,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "fault",
         quote: "Without one, 429, 502, 503 or 504 … \
+                No pull fails or gets an old image because other requests have failed … \
                 cannot differ, so after a fault Roadstead takes it from the next upstream that has it … \
                 a public registry is not asked after a private one has failed … \
                 404 with `Retry-After` if it was the last upstream … New credentials are used immediately. … \
@@ -47,7 +47,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "remaining wait",
-        quote: "The namespace is then paused for `Retry-After` … get the last error at once, with `Retry-After`",
+        quote: "The namespace is then paused for `Retry-After` … All gateways leave the endpoint alone for its `Retry-After`.",
         check: remaining_wait,
     },
     Promise {
@@ -86,13 +86,13 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "short wait",
-        quote: "Its own attempts have all failed, or have taken four seconds.",
+        quote: "The revalidation that it has sent or joined has failed, or has taken four seconds.",
         check: short_wait,
     },
 ];
 
 fn is_refused(case: &Case<'_>, upstream: &Upstream) -> bool {
-    case.is_within(FAULT_CACHED, case.last_said(upstream, |said| *said == Meaning::Refused))
+    case.is_within(FAILURE_REUSED, case.last_said(upstream, |said| *said == Meaning::Refused))
 }
 
 fn is_refusal(case: &Case<'_>) -> bool {
@@ -156,9 +156,10 @@ fn remaining_wait(case: &Case<'_>) -> Option<bool> {
     let remaining = case.answer.retry_after.filter(|wait| case.answer.status == 429 && *wait > 1.0)?;
     let mut faults = case.candidates.iter().flat_map(|upstream| case.faults(upstream));
     // The header is rounded up.
-    Some(faults.any(
-        |(at, fault)| matches!(fault, Fault::RateLimited(wait) if case.is_within(wait + STAGGER + 1.0 - remaining, at)),
-    ))
+    Some(
+        faults
+            .any(|(at, fault)| matches!(fault, Fault::RateLimited(wait) if case.is_within(wait + 1.0 - remaining, at))),
+    )
 }
 
 fn copy_of_tag(case: &Case<'_>) -> Option<bool> {

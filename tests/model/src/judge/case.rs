@@ -1,23 +1,20 @@
 //! One answer with its evidence: what each upstream had said, and which faults still counted.
 
-use crate::environment::SILENCE;
 use crate::history::{Answer, Fault, History, Meaning, Question, Statement, Step, Target};
 use crate::names::{HOSTS, OFFICIAL};
-use crate::origin::FAILING_LASTS;
+use crate::origin::FAILURE_REUSED;
 use crate::plan::Change;
 use crate::settings::{Seconds, Settings, Upstream};
 
 pub(super) const NEVER: Seconds = Seconds::NEG_INFINITY;
 pub(super) const NOT_HERE_CACHED: Seconds = 10.0;
-/// How long a gateway remembers a fault or refusal of one digest or list.
-pub(super) const FAULT_CACHED: Seconds = 5.0;
+/// The longest pause before a blob that keeps arriving damaged is downloaded again.
+const DAMAGE_PAUSE: Seconds = 30.0;
 pub(super) const MINUTE: Seconds = 60.0;
 /// The longest upstream lookup.
 pub(super) const LOOKUP: Seconds = 20.0;
 /// The time in which all gateways learn what one has learnt.
 pub(super) const SPREAD: Seconds = 2.0;
-/// How much longer the other gateways wait than the one that an upstream asked to.
-pub(super) const STAGGER: Seconds = 5.0;
 
 /// An answer under one state of the settings.
 pub(super) struct Case<'a> {
@@ -257,26 +254,46 @@ impl<'a> Case<'a> {
         self.faults.iter().filter(|(said, _)| said.registry == upstream.registry).map(|(said, fault)| (said.at, *fault))
     }
 
-    /// Until when a gateway may treat an upstream as failing, after the faults before a time.
+    /// Until when the faults of an upstream before a time may affect any request.
     pub fn failing_until(&self, upstream: &Upstream, before: Seconds) -> Seconds {
+        let before = self.ends_of_faults(upstream).take_while(|(said, _)| said.at <= before);
+        before.map(|(_, end)| end).fold(NEVER, Seconds::max)
+    }
+
+    /// The faults of an upstream, each with the time until which a gateway may answer with it.
+    fn ends_of_faults(&self, upstream: &Upstream) -> impl Iterator<Item = (&'a Statement, Seconds)> {
         let signed_in =
             self.last_change(upstream, |change| stores_credentials(change) || change == Change::TestConnection);
         let mut first_refusal = None;
-        let ends = self.faults(upstream).take_while(|(at, _)| *at <= before).map(|(at, fault)| match fault {
-            Fault::Outage | Fault::Other => at + FAILING_LASTS,
-            Fault::Timeout | Fault::Damage => at + SILENCE + FAILING_LASTS,
-            Fault::RateLimited(wait) => at + wait + STAGGER,
-            Fault::CredentialsRefused => {
-                // The pause doubles each time, so it is as long as all earlier ones together, plus the first.
-                let end = at + MINUTE + (at - *first_refusal.get_or_insert(at));
-                if at < signed_in.start { end.min(signed_in.end + SPREAD).max(at + FAULT_CACHED) } else { end }
-            }
-        });
-        ends.fold(NEVER, Seconds::max)
+        self.faults.iter().filter(|(said, _)| said.registry == upstream.registry).map(move |&(said, fault)| {
+            let at = said.at;
+            let end = match fault {
+                Fault::Outage | Fault::Other => at + FAILURE_REUSED,
+                Fault::Timeout => said.ended(),
+                Fault::Damage => at + DAMAGE_PAUSE,
+                Fault::RateLimited(wait) => at + wait,
+                Fault::CredentialsRefused => {
+                    // The pause doubles each time, so it is as long as all earlier ones together, plus the first.
+                    let end = at + MINUTE + (at - *first_refusal.get_or_insert(at));
+                    if at < signed_in.start { end.min(signed_in.end + SPREAD).max(at + FAILURE_REUSED) } else { end }
+                }
+            };
+            (said, end)
+        })
+    }
+
+    /// Whether a fault may affect this request. Those of other requests do so only if they ask for a pause.
+    fn is_affected_by(&self, said: &Statement) -> bool {
+        let Question { repository, target, .. } = *self.question;
+        let is_pause = matches!(said.fault(), Some(Fault::RateLimited(_) | Fault::CredentialsRefused));
+        // Repositories share the download of a blob, and a tag that has moved needs the parts of its new image.
+        let is_shared = self.is_for_digest() && said.target == Some(target);
+        let may_be_part = self.is_for_tag() && said.is_for_part() && said.repository == Some(repository);
+        said.concerns(repository, target) || is_pause || is_shared || may_be_part
     }
 
     pub fn failed_within(&self, duration: Seconds, upstream: &Upstream) -> bool {
-        self.is_within(duration, self.failing_until(upstream, self.answer.ended))
+        self.ends_of_faults(upstream).any(|(said, end)| self.is_affected_by(said) && self.is_within(duration, end))
     }
 
     pub fn fails(&self, upstream: &Upstream) -> bool {

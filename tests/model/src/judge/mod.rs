@@ -48,13 +48,8 @@ pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
     }
     for (name, quote, check) in origin::PROMISES {
         let broken = history.visits.iter().enumerate().find(|&(at, visit)| {
-            !check(&origin::Evidence {
-                visit,
-                gateway: visit.gateway,
-                earlier: &history.visits[..at],
-                statements: &history.statements,
-                tolerance,
-            })
+            let (earlier, statements) = (&history.visits[..at], &history.statements);
+            !check(&origin::Evidence { visit, earlier, statements, tolerance })
         });
         violations.extend(broken.map(|(_, visit)| format!("{name}: {visit}\n  \"{quote}\"")));
     }

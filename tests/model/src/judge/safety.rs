@@ -3,11 +3,11 @@
 use http::Method;
 
 use super::case::{
-    Case, FAULT_CACHED, MINUTE, NEVER, NOT_HERE_CACHED, SPREAD, empties_cache, is_denial, is_here, is_not_here,
-    is_public,
+    Case, MINUTE, NEVER, NOT_HERE_CACHED, SPREAD, empties_cache, is_denial, is_here, is_not_here, is_public,
 };
 use super::{AnswerPromise, Promise, only_if};
 use crate::history::{Answer, Meaning, Question, Statement, Target};
+use crate::origin::FAILURE_REUSED;
 use crate::plan::{Change, SignIn};
 use crate::settings::{Seconds, Upstream};
 
@@ -226,7 +226,7 @@ fn takeover(case: &Case<'_>) -> Option<bool> {
     only_if(case.has_plain_order() && !is_stale(case.answer))?;
 
     Some(case.above(origin).filter(|higher| !is_public(higher)).all(|higher| {
-        let was_refused = case.is_within(origin.ttl + FAULT_CACHED, case.last_said(higher, is_denial));
+        let was_refused = case.is_within(origin.ttl + FAILURE_REUSED, case.last_said(higher, is_denial));
         was_passed(case, higher, origin) || was_refused || case.failed_within(origin.ttl, higher)
     }))
 }
@@ -256,7 +256,7 @@ fn referrers(case: &Case<'_>) -> Option<bool> {
         let may_hide_missing = matches!(sign_in, SignIn::AnonymousToken | SignIn::TokenPerRepository)
             && case.answer.cache_status.ends_with("forbidden");
         let forbids = |said: &Meaning| *said == Meaning::Forbidden || (may_hide_missing && is_not_here(said));
-        let is_forbidden = case.is_within(FAULT_CACHED, case.last_said(upstream, forbids));
+        let is_forbidden = case.is_within(FAILURE_REUSED, case.last_said(upstream, forbids));
         let is_not_asked = case.fails(upstream) || is_forbidden;
         case.is_within(MINUTE, sent) || (is_not_asked && sent > NEVER)
     };

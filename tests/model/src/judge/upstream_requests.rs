@@ -91,7 +91,7 @@ fn failed_sign_ins(history: &History, said: &Statement, tolerance: Seconds) -> O
     Some(remembered(history, said, tolerance).filter(is_refusal).count() <= 6 * GATEWAYS)
 }
 
-/// No registry sends a byte of a blob twice, unless something has failed or was deleted in between.
+/// No registry sends a byte of a blob twice, unless something has failed, stalled or was deleted in between.
 fn one_download(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
     let before = history.statements.iter().take_while(|earlier| !std::ptr::eq(*earlier, said));
     let overlaps =
@@ -134,5 +134,7 @@ fn one_download(history: &History, said: &Statement, tolerance: Seconds) -> Opti
         is_sent && other.target == said.target && other.bytes.is_empty() && (earlier.at..said.at).contains(&other.at)
     };
     let follows_ranges = said.bytes.start > earlier.bytes.start && history.statements.iter().any(is_range);
-    Some(has_failed || has_changed || is_proof || follows_ranges)
+    // Another gateway takes over a download that has made no progress for three seconds.
+    let was_stalled = earlier.delay > 0.0;
+    Some(has_failed || was_stalled || has_changed || is_proof || follows_ranges)
 }
