@@ -5,7 +5,7 @@
 //! has in memory until it expires. If the new manifest is not stored within a second, the tag is recorded without it.
 //! Other gateways then ask the upstream, and fail rather than serve the older image.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -27,9 +27,8 @@ use crate::fetch::error::FetchError;
 pub struct CachedTag(Arc<RwLock<SharedTag>>);
 
 /// Whether the upstream has given a new answer for a tag that is not stored yet.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Movement {
-    #[default]
     None,
     Moving,
     /// The upstream has failed to deliver the new manifest.
@@ -45,7 +44,9 @@ struct SharedTag {
     reconfirmed_at: Option<Timestamp>,
     /// See [`CachedTag::round`].
     round: Timestamp,
-    movement: Movement,
+    /// The running requests that have been given a new answer.
+    moves: Weak<()>,
+    has_move_failed: bool,
     is_recorded: bool,
     /// Whether the metadata has answered for this tag, with or without an entry.
     is_read: bool,
@@ -131,25 +132,28 @@ impl CachedTag {
     }
 
     pub(crate) fn movement(&self) -> Movement {
-        self.0.read().movement
+        let shared = self.0.read();
+        match shared.moves.strong_count() {
+            _ if shared.has_move_failed => Movement::Failed,
+            0 => Movement::None,
+            _ => Movement::Moving,
+        }
     }
 
-    /// Notes that the upstream has given a new answer.
-    pub(crate) fn begin_move(&self) {
-        let movement = &mut self.0.write().movement;
-        if *movement == Movement::None {
-            *movement = Movement::Moving;
-        }
+    /// Notes that the upstream has given a request a new answer. The tag is moving while the request keeps the result.
+    pub(crate) fn begin_move(&self) -> Arc<()> {
+        let moves = &mut self.0.write().moves;
+        let running = moves.upgrade().unwrap_or_default();
+        *moves = Arc::downgrade(&running);
+        running
     }
 
     /// Notes how a request for the tag has ended.
     pub(crate) fn end_move(&self, error: Option<&FetchError>) {
-        let movement = &mut self.0.write().movement;
-        match error {
-            None => *movement = Movement::None,
-            Some(error) if error.is_upstreams() && *movement == Movement::Moving => *movement = Movement::Failed,
-            Some(_) => {}
-        }
+        let mut shared = self.0.write();
+        let is_moving = shared.moves.strong_count() > 0;
+        shared.has_move_failed =
+            error.is_some_and(|error| shared.has_move_failed || (is_moving && error.is_upstreams()));
     }
 
     pub(super) fn mark_read(&self) {

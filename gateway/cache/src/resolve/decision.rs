@@ -195,7 +195,7 @@ fn wait_for(steps: &[Step<'_>], position: usize, has_next: bool) -> Wait {
 
     if has_image || (step.is_dispensable() && has_next) {
         Wait::Brief
-    } else if stored.is_some() || (step.is_mirror() && has_next) {
+    } else if stored == Some(position) || (step.is_mirror() && has_next) {
         Wait::Half
     } else {
         Wait::Full

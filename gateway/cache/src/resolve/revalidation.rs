@@ -54,7 +54,7 @@ pub(super) enum Revalidation {
 }
 
 enum Previous {
-    Image(TagEntry),
+    Image,
     Miss(KnownMiss),
 }
 
@@ -102,7 +102,11 @@ impl TagRequests {
         }
 
         match (head, previous) {
-            (Ok(UpstreamAnswer::Here(head)), Previous::Image(entry)) if head.digest == Some(entry.digest) => {
+            // Another request may have stored this very answer in the meantime.
+            (Ok(UpstreamAnswer::Here(head)), Previous::Image)
+                if let Some(entry) = request.cached.entry().filter(TagEntry::exists)
+                    && head.digest == Some(entry.digest) =>
+            {
                 self.confirm(request, TagEntry { checked_at: asked_at, ..entry }, head.etag).await
             }
             (Ok(UpstreamAnswer::Here(ManifestHead { digest: Some(digest), .. })), _)
@@ -143,10 +147,10 @@ impl TagRequests {
         match cached.entry().filter(|entry| entry.upstream_epoch == view.upstream.epoch) {
             Some(_) if self.unsettled_since(request).is_some() && self.revalidator.is_due(request) => None,
             Some(entry) if !entry.exists() || kind.is_rejection() => Some(miss),
-            Some(entry) => {
+            Some(_) => {
                 let awaits_confirmation = predates_end_of_hold(permit, view, cached.shared_at()?);
                 let is_shared = awaits_confirmation || shares_confirmations(view, tag) || tag.is_referrers();
-                (!is_shared).then_some(Previous::Image(entry))
+                (!is_shared).then_some(Previous::Image)
             }
             None if tag.subject().is_some() => cached.is_missing(view.upstream.epoch).then_some(miss),
             None if is_dispensable => Some(miss),
@@ -194,7 +198,7 @@ impl TagRequests {
         }
 
         let miss = match previous {
-            Previous::Image(_) => None,
+            Previous::Image => None,
             Previous::Miss(miss) => Some(*miss),
         };
         let reference = Reference::Tag(tag.clone());

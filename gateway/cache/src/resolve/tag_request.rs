@@ -3,7 +3,7 @@
 //! Most requests only [confirm the previous answer](super::revalidation). For an answer that may be new, gateways take
 //! turns, so that the metadata gets their answers in the order in which the upstream gave them.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -67,6 +67,8 @@ pub(super) struct TagRequest {
     passed: Option<Vec<UpstreamId>>,
     /// Whether other gateways may be serving the tag from another upstream of the plan.
     is_served_elsewhere: bool,
+    /// See [`CachedTag::begin_move`].
+    moving: OnceLock<Arc<()>>,
 }
 
 /// Pulls with the same key share a request.
@@ -106,6 +108,7 @@ impl TagRequest {
             is_forced: lookup.is_forced,
             passed: lookup.carries_route(position).then(|| earlier.map(|target| target.view.upstream.id).collect()),
             is_served_elsewhere: lookup.targets.iter().any(|other| other.cached.is_recorded()),
+            moving: OnceLock::new(),
         }
     }
 
@@ -129,7 +132,7 @@ impl TagRequest {
     /// answer, however slow the metadata or the store is.
     pub(super) fn note_named(&self, digest: Option<Digest>) {
         if digest != self.stored.as_ref().map(|stored| stored.digest) {
-            self.cached.begin_move();
+            self.moving.get_or_init(|| self.cached.begin_move());
         }
     }
 

@@ -368,11 +368,8 @@ impl TagDownload {
 
     /// Whether the upstream is failing or limited. The requests of clients find out when that has ended.
     fn is_paused(&self) -> bool {
-        let (client, repository) = (&self.warm_up.client, self.permit.repository());
-        [Circuit::Manifests, Circuit::Blobs].into_iter().any(|circuit| {
-            client.is_failing(&self.view, circuit, repository)
-                || client.pause(&self.view, circuit, repository).is_some()
-        })
+        let is_available = |circuit| self.warm_up.client.is_available(&self.view, circuit, self.permit.repository());
+        !is_available(Circuit::Manifests) || !is_available(Circuit::Blobs)
     }
 
     fn time_since_move(&self) -> Duration {

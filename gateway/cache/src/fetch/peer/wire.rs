@@ -176,11 +176,9 @@ mod tests {
             assert_eq!(fault_from(fault_to(&fault)), fault);
         }
 
-        let left = UpstreamFault::Paused {
-            fault: Box::new(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, Some(wait))),
-            retry_in: wait,
-        };
-        assert_eq!(fault_from(fault_to(&left)), left);
+        let limit = |wait| UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, Some(wait));
+        let paused = UpstreamFault::Paused { fault: Box::new(limit(2 * wait)), retry_in: wait };
+        assert_eq!(fault_from(fault_to(&paused)), limit(wait));
     }
 
     #[test]
