@@ -257,7 +257,7 @@ pub const RATE_WINDOW_MAX: Duration = Duration::from_hours(24);
 /// The `Retry-After` that Roadstead sends with a 503 or 504 if the upstream supplied none.
 pub const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(5);
 
-/// A gateway tracks rate limits and circuit breakers for each combination of upstream registry and credentials. It
+/// A gateway tracks rate limits and failures for each combination of upstream registry and credentials. It
 /// keeps at most this many combinations. No configuration has that many upstreams.
 pub const SOURCES_IN_MEMORY: u64 = 10_000;
 

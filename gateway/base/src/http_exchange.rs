@@ -103,7 +103,7 @@ pub struct ConnectionError {
     pub text: String,
 }
 
-/// The failures that a connection test or a circuit breaker tells apart. Clients get the same error for all kinds.
+/// The failures that a connection test or a retry tells apart. Clients get the same error for all kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionErrorKind {
     /// The host name has no address.

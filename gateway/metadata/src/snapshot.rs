@@ -619,7 +619,7 @@ impl UpstreamView {
         FullName::new(&self.host, repository)
     }
 
-    /// The group (tenant) whose limits and circuit breakers apply to pulls through this view. For a shared upstream
+    /// The group (tenant) whose limits and health records apply to pulls through this view. For a shared upstream
     /// this is the group that pulls, so that it cannot use up the limits of the owning group.
     pub fn pulling_group(&self) -> GroupId {
         self.other_group.unwrap_or(self.upstream.group)

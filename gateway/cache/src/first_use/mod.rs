@@ -185,7 +185,8 @@ impl FirstUses {
             return Ok(earlier?);
         }
 
-        let result = if goal == Goal::CatchUp { self.catch_up(&wanted).await } else { self.ask(&wanted).await };
+        let result =
+            if goal == Goal::CatchUp { self.catch_up(&wanted).await } else { self.ask(&wanted, &clients).await };
         attempt.end(match result {
             Ok(()) | Err(NotCreated::NotServed(NotServed::Refused | NotServed::NotFound | NotServed::Fault(_))) => {
                 REAL_HOST
@@ -209,10 +210,11 @@ impl FirstUses {
     }
 
     /// Asks the host, and remembers a negative answer. Failures are left to the client, which spaces out their requests.
-    async fn ask(&self, wanted: &FirstUse) -> Result<(), NotCreated> {
+    async fn ask(&self, wanted: &FirstUse, clients: &Requesters) -> Result<(), NotCreated> {
         let FirstUse { registry, host, repository, reference, .. } = wanted;
         let view = UpstreamView::provisional(registry.group, host);
-        let Err(answer) = first_request::request(&self.client, &view, repository, reference.as_ref()).await else {
+        let Err(answer) = first_request::request(&self.client, &view, repository, reference.as_ref(), clients).await
+        else {
             return Ok(());
         };
 

@@ -206,10 +206,10 @@ async fn a_revoked_token_is_replaced_once_for_concurrent_requests() {
 }
 
 #[tokio::test]
-async fn only_the_code_denied_means_not_found() {
+async fn a_401_without_a_challenge_or_a_token_is_no_denial() {
     let gateway = GatewayFixture::start().await;
     for (n, (status, code, expected)) in
-        [(401, "UNAUTHORIZED", 502), (403, "UNAUTHORIZED", 502), (403, "DENIED", 404)].into_iter().enumerate()
+        [(401, "UNAUTHORIZED", 502), (403, "UNAUTHORIZED", 404), (403, "DENIED", 404)].into_iter().enumerate()
     {
         gateway.upstream().set_faults([Fault::status(status, code).on_content()]);
         gateway.clock.advance(std::time::Duration::from_secs(3600));

@@ -31,7 +31,7 @@ cases! {
     the_endpoint_fails => tag("the token endpoint returns 500", [Fault::status(500, "UNKNOWN").on(Kind::Token)])
         .requests([(Kind::ManifestGet, 3), (Kind::Token, 3)]),
     the_endpoint_limits => tag("the token endpoint returns 429", [Fault::status(429, "TOOMANYREQUESTS").on(Kind::Token)])
-        .expect(ClientResult::Error(429, "TOOMANYREQUESTS")).requests([(Kind::ManifestGet, 8), (Kind::Token, 8)]),
+        .expect(ClientResult::Error(429, "TOOMANYREQUESTS")).requests([(Kind::ManifestGet, 8), (Kind::Token, 3)]),
     the_endpoint_is_silent => tag("the token endpoint does not respond", [at_endpoint(Effect::Hold)]).short_timeouts()
         .expect(ClientResult::Error(504, "UNAVAILABLE")),
     the_endpoint_answers_with_a_page => tag("200 and an HTML page instead of a token", [at_endpoint(Effect::Garbage)]),

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use roadstead_base::config::Timeouts;
 use roadstead_proto::configuration::upstream::{OnError, UpstreamSettings};
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use tokio::time::Instant;
 
 use crate::support::gateway::{GatewayFixture, blob, client, eventually, follow_origin, manifest, pause_time};
@@ -166,6 +167,23 @@ async fn slow_metadata_does_not_hide_that_a_tag_has_moved_to_a_cached_image_or_i
 }
 
 #[tokio::test]
+async fn overlapping_pulls_of_a_moved_tag_all_get_the_new_image_from_a_slow_upstream() {
+    pause_time();
+    let gateway = &start(1, |_| {}).await;
+    store(gateway, "a", &image(1)).await;
+    gateway.upstream().push("a", "x", &image(2));
+    gateway.upstream().set_faults([Fault::latency(Duration::from_millis(2300))]);
+
+    let pulls = [0, 4200, 5000].map(|start| async move {
+        tokio::time::sleep(Duration::from_millis(start)).await;
+        gateway.clock.advance(2 * SECOND);
+        look_up(gateway, "a").await
+    });
+
+    assert_eq!(join_all(pulls).await, [image(2).digest(); 3]);
+}
+
+#[tokio::test]
 async fn while_an_upstream_hangs_stored_tags_and_lists_take_a_second() {
     pause_time();
     let gateway = start(1, |_| {}).await;
@@ -226,4 +244,30 @@ async fn a_failing_upstream_that_alone_has_a_digest_is_still_waited_for() {
     gateway.upstream().set_faults([Fault::latency(3 * SECOND)]);
 
     assert_eq!(timed(&gateway, &manifest("a", image(1).digest())).await, (200, 3));
+}
+
+#[tokio::test]
+async fn requests_that_hang_do_not_keep_the_password_from_other_repositories() {
+    pause_time();
+    let gateway =
+        start(1, |settings| settings[0].credentials = Some(GatewayFixture::credentials("me", "secret"))).await;
+    gateway.upstream().set_auth(Auth::Basic(Credentials::new("me", "secret")));
+    store(&gateway, "a", &image(1)).await;
+    assert_eq!(gateway.get(&manifest("stuck", "x")).await.status, 404);
+    gateway.upstream().push("a", "x", &image(2));
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).in_repository("stuck")]);
+
+    let stuck = join_all((0..12).map(async |tag| gateway.get(&manifest("stuck", &tag.to_string())).await));
+    let healthy = async {
+        gateway
+            .upstream()
+            .wait_for(|counters| counters.in_flight(Kind::ManifestHead) + counters.in_flight(Kind::ManifestGet) >= 12)
+            .await;
+        look_up(&gateway, "a").await
+    };
+
+    tokio::select! {
+        _ = stuck => panic!("the healthy repository has waited for the stuck one"),
+        digest = healthy => assert_eq!(digest, image(2).digest()),
+    }
 }

@@ -80,6 +80,8 @@ impl Circuit {
 #[derive(Debug, Default)]
 struct CircuitHealth {
     failures: Failures,
+    /// When any request last got a prompt answer.
+    answered_at: Monotonic,
     /// Whether the metrics say that some part is failing.
     is_shown_failing: bool,
     /// The error of the last request that ended, of whatever kind. It is only shown.
@@ -158,6 +160,7 @@ pub(crate) struct RequestGuard<'a> {
     view: &'a UpstreamView,
     subject: Subject<'a>,
     place: Place,
+    began: Monotonic,
     began_while_failing: bool,
     /// Set if such requests have just met a rate limit: what is left of the wait that the upstream has asked for.
     pub(crate) limit_wait: Option<Duration>,
@@ -205,7 +208,17 @@ impl HealthRecords {
         let began_while_failing = locked.circuit(circuit).failures.is_failing(place, now);
         drop(locked);
         let is_waiting = AtomicBool::new(false);
-        Ok(RequestGuard { records: self, health, view, subject, place, began_while_failing, limit_wait, is_waiting })
+        Ok(RequestGuard {
+            records: self,
+            health,
+            view,
+            subject,
+            place,
+            began: now,
+            began_while_failing,
+            limit_wait,
+            is_waiting,
+        })
     }
 
     pub(crate) fn is_failing(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
@@ -393,10 +406,21 @@ impl RequestGuard<'_> {
         !(self.subject.is_resume || (self.began_while_failing && self.is_failing()))
     }
 
-    /// Records that an attempt has failed, or has been silent for too long.
+    /// Whether the upstream has answered another request since this one began. Its silence may then be that of a
+    /// connection which an earlier outage has left dead.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        self.health.lock().circuit(self.circuit()).answered_at > self.began
+    }
+
+    /// Records that an attempt has failed, or has been silent for too long. The requests of an outage that has ended do
+    /// not begin another one.
     pub(crate) fn record_failure(&self, fault: &UpstreamFault) {
         let (circuit, now) = (self.circuit(), self.now());
         let mut health = self.health.lock();
+        if health.recovered_at > Some(self.began) {
+            return;
+        }
+
         let CircuitHealth { failures, is_shown_failing, .. } = health.circuit(circuit);
         failures.record_failure(self.place, fault, now);
 
@@ -411,10 +435,10 @@ impl RequestGuard<'_> {
 
     /// Records that the upstream has answered an attempt promptly.
     pub(crate) fn record_answer(&self) {
-        let circuit = self.circuit();
+        let (circuit, now) = (self.circuit(), self.now());
         let mut health = self.health.lock();
+        health.circuit(circuit).answered_at = now;
         if health.circuit(circuit).failures.record_answer(self.place) {
-            let now = self.now();
             health.recovered_at = Some(now);
             health.publish(circuit, &self.records.metrics, now);
             info!(upstream = %self.view.label, content = circuit.label(), "the upstream responds again");
@@ -476,6 +500,10 @@ impl RequestGuard<'_> {
     /// Records how the request has ended.
     pub(crate) fn finish<T>(&self, answer: &Result<UpstreamAnswer<T>>) {
         let (kind, now) = (self.subject.kind, self.now());
+        if matches!(answer, Err(UpstreamFault::Timeout(_))) && self.is_overtaken() {
+            return;
+        }
+
         let mut health = self.health.lock();
         match answer {
             // A limit that only revalidations meet is shown as a delay.

@@ -91,7 +91,7 @@ macro_rules! name_error {
     };
 }
 
-/// A pattern for the bodies that deny access. Harbor and Artifactory say `UNAUTHORIZED` to an account that is signed in.
+/// A pattern for the bodies that deny access. Artifactory says `UNAUTHORIZED` to an account that is signed in.
 macro_rules! denial {
     () => {
         Code::Denied | Code::Unauthorized
@@ -108,7 +108,7 @@ pub(super) fn at_repository(status: StatusCode, code: Code, header: Header, sign
     Meaning::Miss(match (status.as_u16(), code, header, signed_in) {
         (400,       name_error!(), Header::None | Header::RetryAfter, _)     => NotFound,
         (401,       plain!(),      Header::Challenge,                 _)     => Denied,
-        (401,       denial!(),     Header::None | Header::RetryAfter, _)     => Denied,
+        (401,       Code::Denied,  Header::None | Header::RetryAfter, _)     => Denied,
         (403,       denial!(),     Header::None | Header::RetryAfter, false) => Denied,
         (403,       denial!(),     Header::None | Header::RetryAfter, true)  => Forbidden,
         (404 | 410, plain!(),      Header::None,                      _)     => NotFound,

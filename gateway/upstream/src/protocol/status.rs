@@ -30,6 +30,7 @@ use super::deadline::Deadline;
 use super::headers::header;
 use super::meaning::{self, Code, Header, Meaning};
 use super::response_body::read_body;
+use crate::authentication::token::Authorization;
 use crate::error::{LimitScope, MissKind, Result, UpstreamDenial, UpstreamFault, UpstreamMiss};
 
 /// Most bytes that are read of an error body.
@@ -163,8 +164,13 @@ impl StatusResponse {
     /// Classifies the error response to a manifest, blob or list request as "not found or no access" (`Ok`) or as a
     /// failure (`Err`). This assumes that [the registry sent it](Self::is_from_registry) and that the password is
     /// right. `signed_in` says whether the request used the stored credentials.
-    pub(crate) fn of_repository(&self, signed_in: bool) -> Result<UpstreamMiss> {
+    pub(crate) fn of_repository(&self, signed_in: bool, sent: Option<&Authorization>) -> Result<UpstreamMiss> {
+        let answers_token = sent.is_some_and(|sent| !sent.is_password());
         let header = match &self.challenge {
+            // For an unknown project, Harbor leaves the challenge empty.
+            None if answers_token && (self.status.as_u16(), self.body.code()) == (401, Code::Unauthorized) => {
+                Header::Challenge
+            }
             Some(challenge) if challenge.is_invalid_token() => Header::InvalidToken,
             Some(_) if self.status == StatusCode::UNAUTHORIZED => Header::Challenge,
             _ if self.retry_after.is_some() => Header::RetryAfter,

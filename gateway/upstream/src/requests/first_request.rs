@@ -4,7 +4,7 @@
 
 use http::StatusCode;
 use roadstead_base::http_exchange::{ConnectionError, ConnectionErrorKind};
-use roadstead_base::limits::concurrency::Requester;
+use roadstead_base::limits::concurrency::Requesters;
 use roadstead_https::Proxies;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::name::{Reference, RepositoryName};
@@ -66,9 +66,10 @@ pub async fn request(
     view: &UpstreamView,
     repository: &RepositoryName,
     reference: Option<&Reference>,
+    clients: &Requesters,
 ) -> Result<(), NotServed> {
     let timeout = if reference.is_some() { limits::UPSTREAM_HEADER_TIMEOUT } else { limits::LIST_TIMEOUT };
-    let deadline = Deadline::of_one(Requester::background(view.upstream.group), timeout);
+    let deadline = Deadline::of(clients, timeout);
     match ask(client, view, repository, reference, &deadline).await {
         Ok(UpstreamAnswer::Here(_)) => Ok(()),
         Ok(UpstreamAnswer::NotHere(miss)) if miss.kind == MissKind::NotFound => Err(NotServed::NotFound),

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::Fuse;
+use futures::future::{Fuse, select_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use roadstead_metadata::snapshot::UpstreamView;
@@ -65,7 +65,10 @@ impl Attempts<'_> {
 
             if request.is_being_prepared.load(Ordering::Relaxed) {
                 guard.record_answer();
-            } else if request.purpose != Purpose::Probe && !request.is_resume() {
+            } else if request.purpose != Purpose::Probe
+                && !request.is_resume()
+                && (silence == client.patience() || !guard.is_overtaken())
+            {
                 guard.record_failure(&UpstreamFault::timeout(silence));
             }
         };
@@ -80,22 +83,30 @@ impl Attempts<'_> {
     }
 
     /// Like [`Self::attempt`]. If the upstream stays silent, a pull that has joined the request gets an attempt of its own
-    /// beside it, because a connection can stay dead after its outage. A blob gets none, because a proxy may be busy with it.
+    /// beside it, because a connection can stay dead after its outage. The first attempt goes on in any case.
     async fn attempt_for_each_pull(&self) -> RequestResult {
-        let deadline = self.request.deadline;
-        let mut running = FuturesUnordered::new();
+        let Self { request, client, .. } = self;
+        let mut running = Vec::new();
         loop {
-            let latest = deadline.for_attempt();
-            running.push(self.attempt(latest.clone()));
-            let needs_another = async {
-                deadline.requesters().joined().await;
-                latest.silent_for(self.client.patience()).await;
-            };
+            if running.len() == ATTEMPTS {
+                drop(running.remove(1));
+            }
+            let overdue = if running.is_empty() { client.patience() } else { client.stale_timeout };
+            let latest = request.deadline.for_attempt();
+            running.push(Box::pin(self.attempt(latest.clone())));
 
+            let needs_another = async {
+                // A proxy may be busy with a blob, so the pulls that arrive together leave it at one request.
+                if request.kind.is_for_blob() {
+                    latest.silent_for(overdue).await;
+                }
+                request.deadline.requesters().joined().await;
+                latest.silent_for(overdue).await;
+            };
             tokio::select! {
                 biased;
-                Some(answer) = running.next() => return answer,
-                () = needs_another, if !self.request.kind.is_for_blob() => {}
+                (answer, ..) = select_all(&mut running) => return answer,
+                () = needs_another => {}
             }
         }
     }

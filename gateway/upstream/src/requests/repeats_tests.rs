@@ -389,19 +389,41 @@ async fn repositories_that_stay_broken_do_not_hurry_the_pulls_of_a_slow_origin()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pull_that_joins_a_dead_request_gets_an_attempt_of_its_own() {
-    let fixture = Fixture::new(|_, earlier| reply(200, if earlier == 0 { NEVER } else { 0 }));
-    let deadline = Deadline::after(Timeouts::default().answer);
-    let repository = "a".parse().unwrap();
-    let request = UpstreamRequest::new(RequestKind::ManifestGet, &repository, "manifests/new".to_owned(), &deadline);
-    let join = async {
-        sleep(ms(9000)).await;
-        deadline.requesters().add(&Requester::background(GroupId(1)));
-    };
+async fn pulls_that_join_a_dead_request_are_served_within_two_seconds_of_the_outage() {
+    for kind in [RequestKind::ManifestGet, RequestKind::TagsList, RequestKind::BlobGet] {
+        let ends_at = Instant::now() + ms(10_500);
+        let fixture = Fixture::new(move |_, _| reply(200, if Instant::now() < ends_at { NEVER } else { 0 }));
+        let deadline = Deadline::after(Timeouts::default().answer);
+        let repository = "a".parse().unwrap();
+        let request = UpstreamRequest::new(kind, &repository, "new".to_owned(), &deadline);
+        let pulls = async {
+            loop {
+                sleep(ms(300)).await;
+                deadline.requesters().add(&Requester::background(GroupId(1)));
+            }
+        };
 
-    let (answer, ()) = tokio::join!(request.send(&fixture.client, &fixture.view), join);
+        tokio::select! {
+            answer = request.send(&fixture.client, &fixture.view) => assert!(answer.is_ok(), "{kind:?}"),
+            never = pulls => never,
+        }
 
-    assert_eq!((answer.is_ok(), fixture.origin.began.elapsed(), fixture.requests()), (true, ms(9000), 2));
+        assert!(ends_at.elapsed() <= ms(2000) && fixture.requests() <= 6, "{kind:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_dead_requests_of_an_outage_do_not_make_the_origin_fail_after_it() {
+    let fixture = Fixture::new(|_, _| reply(200, NEVER));
+    fixture.pull_many(50, 200, 50).await;
+    fixture.answer_with(reply(200, 0));
+    assert_eq!(fixture.pull_stored("team0/app").await, Pull::Confirmed);
+
+    for second in 0..25 {
+        sleep(ms(1000)).await;
+        let failures = fixture.client.failing_sources("gateway");
+        assert!(failures.is_empty(), "after {second} s: {failures:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -193,7 +193,8 @@ impl SignIn<'_> {
         response: &StatusResponse,
         sent: Option<&Authorization>,
     ) -> Result<UpstreamMiss> {
-        let miss = response.of_repository(self.has_credentials() && sent.is_some_and(|sent| sent.answers.is_own));
+        let signed_in = self.has_credentials() && sent.is_some_and(|sent| sent.answers.is_own);
+        let miss = response.of_repository(signed_in, sent);
         let is_unproven = miss.is_ok() && !response.is_from_registry();
 
         let guard = &self.client.guard;

@@ -97,7 +97,9 @@ async fn lists_that_fail_pause_no_pulls_and_are_not_all_requested() {
     api.record_pulls(1, &names.iter().map(|name| (0, 1, &**name, "token:ci", 1)).collect::<Vec<_>>()).await;
     api.gateway.upstreams[1].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Tags)]);
     api.adoption("").await;
-    assert!((1..=4).contains(&api.listed_repositories().len()), "{:?}", api.listed_repositories());
+    let mut listed = api.listed_repositories();
+    listed.dedup();
+    assert!((1..=4).contains(&listed.len()), "{listed:?}");
     assert_eq!(api.reader().get("/api/v1/upstreams/2").await.body["failure"], Value::Null);
     assert_eq!(api.gateway.get(&manifest("python", "3.13")).await.status, 200);
 }

@@ -109,7 +109,7 @@ async fn only_half_hours_in_which_an_upstream_failed_have_faults() {
         panic!("{faults}")
     };
     assert_eq!(period["upstream_id"], 1);
-    assert!(period["upstream_faults"].as_u64() > Some(0) && period["paused_requests"].as_u64() > Some(0), "{period}");
+    assert_eq!([&period["upstream_faults"], &period["paused_requests"]], [20, 0], "{period}");
 }
 
 #[tokio::test]
