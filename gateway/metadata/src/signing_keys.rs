@@ -66,11 +66,6 @@ impl SigningKeys {
         self.newest
     }
 
-    /// The IDs of the keys that are not retired.
-    pub fn active(&self) -> impl Iterator<Item = SigningKeyId> {
-        self.verification.iter().filter(|(_, key)| key.ends_at.is_none()).map(|(id, _)| *id)
-    }
-
     /// The key with this `kid`, unless every JWT that it signed has expired.
     pub fn of(&self, id: SigningKeyId, now: Timestamp) -> Option<&DecodingKey> {
         let key = self.verification.get(&id)?;

@@ -240,11 +240,6 @@ impl Denial {
         Self { replacement, ..self }
     }
 
-    /// Whether the rule is one of the company's, in another group.
-    pub fn is_inherited(&self) -> bool {
-        self.rule().is_some_and(|rule| rule.is_inherited)
-    }
-
     /// The upstream that the image would have come from.
     pub fn upstream(&self) -> Option<UpstreamId> {
         self.source

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
+use roadstead_proto::limits;
 use roadstead_proto::time::Monotonic;
 
 use super::bounded_cache::Cache;
@@ -26,14 +27,6 @@ impl<V> Timed<V> {
 
     pub fn is_valid(&self, now: Monotonic) -> bool {
         now < self.until()
-    }
-
-    /// Expires this cached answer if it was received before `observed_at`. That is the time at which the caller learnt
-    /// something that contradicts it.
-    pub fn disprove(&mut self, observed_at: Monotonic) {
-        if self.at < observed_at {
-            self.ttl = Duration::ZERO;
-        }
     }
 }
 
@@ -58,6 +51,11 @@ where
     /// Remembers at most `capacity` answers.
     pub fn new(capacity: u64, clock: Arc<dyn Clock>) -> Self {
         Self { answers: Cache::new(capacity), clock }
+    }
+
+    /// For keys that clients choose, which may come in a flood.
+    pub fn bounded(clock: &Arc<dyn Clock>) -> Self {
+        Self::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(clock))
     }
 
     /// Remembers answers whose weights add up to at most `capacity`.

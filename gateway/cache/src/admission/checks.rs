@@ -129,7 +129,7 @@ async fn missing_checks<'a>(inquiry: &mut Inquiry<'a>) -> Vec<(Digest, &'a Check
 
 impl CheckRequests {
     pub(super) fn new(meta: Arc<dyn MetaStore>, clock: Arc<dyn Clock>, patience: Duration) -> Self {
-        let requested = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
+        let requested = TtlCache::bounded(&clock);
         Self { meta, patience, requested, reviewed: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, clock) }
     }
 

@@ -21,7 +21,6 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::SeenDigest;
-use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_upstream::FAILING_WAIT;
 use roadstead_upstream::requests::pacing::FAILURE_REUSED_FOR;
@@ -65,7 +64,7 @@ struct Coverage {
 impl CompleteImages {
     pub(super) fn new(resolver: Arc<Resolver>, blobs: Arc<Blobs>, patience: Duration) -> Self {
         let manifests = resolver.manifests();
-        let known = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&manifests.clock));
+        let known = TtlCache::bounded(&manifests.clock);
         Self { resolver, manifests, blobs, patience, known, running: SingleFlight::default() }
     }
 

@@ -54,7 +54,7 @@ fn key(permit: &Permit, view: &UpstreamView, tag: Option<&Tag>, digest: Digest) 
 
 impl Confirmations {
     pub(super) fn new(manifests: Arc<Manifests>, meta: Arc<dyn MetaStore>, patience: Duration) -> Self {
-        let unconfirmed = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&manifests.clock));
+        let unconfirmed = TtlCache::bounded(&manifests.clock);
         Self { manifests, meta, patience, unconfirmed, running: SingleFlight::default() }
     }
 

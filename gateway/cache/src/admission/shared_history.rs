@@ -33,7 +33,7 @@ pub(super) struct SharedHistories {
 
 impl SharedHistories {
     pub(super) fn new(manifests: Arc<Manifests>) -> Self {
-        Self { known: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&manifests.clock)), manifests }
+        Self { known: TtlCache::bounded(&manifests.clock), manifests }
     }
 
     /// The result of [`Self::read`], if that needs no I/O.

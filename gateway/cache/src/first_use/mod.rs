@@ -140,11 +140,6 @@ impl FirstUses {
         }
     }
 
-    /// Creates the upstream. If this succeeds, the gateway's configuration has it.
-    pub async fn create(self: &Arc<Self>, wanted: &FirstUse, creator: &Creator) -> Result<(), NotCreated> {
-        self.run(wanted, creator, Goal::Create).await
-    }
-
     /// If this succeeds, the gateway's configuration has the upstream, unless the goal is [`Goal::Probe`].
     pub async fn run(self: &Arc<Self>, wanted: &FirstUse, creator: &Creator, goal: Goal) -> Result<(), NotCreated> {
         let group = wanted.registry.group;

@@ -40,7 +40,6 @@ pub use self::rows::{AccessibleContent, DigestLookup};
 use self::rows::{ContentKey, content_key};
 pub(crate) use self::sources::Proposed;
 use self::sources::SourceCache;
-pub(crate) use self::tags::Movement;
 pub use self::tags::{CachedTag, TagAnswers};
 use crate::fetch::error::FetchError;
 use roadstead_base::memory::bounded_cache::Cache;

@@ -98,14 +98,14 @@ fn account(view: &UpstreamView) -> (Epoch, CredentialId) {
 impl RecentFailures {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
-            entries: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            entries: TtlCache::bounded(&clock),
             deleted_images: Cache::new(limits::TOKENS_IN_MEMORY),
             reported: Mutex::default(),
             has_deleted_images: AtomicBool::new(false),
-            silent_objects: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
-            parts: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
-            left_downloads: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
-            downloads: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            silent_objects: TtlCache::bounded(&clock),
+            parts: TtlCache::bounded(&clock),
+            left_downloads: TtlCache::bounded(&clock),
+            downloads: TtlCache::bounded(&clock),
             clock,
         }
     }

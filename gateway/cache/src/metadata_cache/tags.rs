@@ -26,15 +26,6 @@ use crate::fetch::error::FetchError;
 #[derive(Debug, Clone, Default)]
 pub struct CachedTag(Arc<RwLock<SharedTag>>);
 
-/// Whether the upstream has given a new answer for a tag that is not stored yet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Movement {
-    None,
-    Moving,
-    /// The upstream has failed to deliver the new manifest.
-    Failed,
-}
-
 #[derive(Debug, Default)]
 struct SharedTag {
     entry: Option<TagEntry>,
@@ -131,13 +122,14 @@ impl CachedTag {
         shared.round
     }
 
-    pub(crate) fn movement(&self) -> Movement {
-        let shared = self.0.read();
-        match shared.moves.strong_count() {
-            _ if shared.has_move_failed => Movement::Failed,
-            0 => Movement::None,
-            _ => Movement::Moving,
-        }
+    /// Whether the upstream has given a new answer that is not stored yet.
+    pub(crate) fn is_moving(&self) -> bool {
+        self.0.read().moves.strong_count() > 0
+    }
+
+    /// Whether the upstream has failed to deliver the manifest of its new answer.
+    pub(crate) fn has_move_failed(&self) -> bool {
+        self.0.read().has_move_failed
     }
 
     /// Notes that the upstream has given a request a new answer. The tag is moving while the request keeps the result.

@@ -28,7 +28,7 @@ use super::result::{ResolveResult, Resolved};
 use super::tag_request::{TagRequest, TagRequests};
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::{Manifest, Manifests};
-use crate::metadata_cache::{CacheGeneration, Movement, RequestKey};
+use crate::metadata_cache::{CacheGeneration, RequestKey};
 use crate::metrics::CacheMetrics;
 
 /// How a pull of a tag would be answered, as far as that is known without asking an upstream.
@@ -170,9 +170,10 @@ impl TagResolver {
 
         let limit = if wait == Wait::Half { self.timeouts.answer / 2 } else { self.timeouts.answer };
         let is_failing = async {
-            match target.cached.movement() {
-                Movement::Failed => sleep(FAILING_WAIT).await,
-                _ => self.manifests.client.keeps_failing(target.view, target.permit.repository()).await,
+            if target.cached.has_move_failed() {
+                sleep(FAILING_WAIT).await;
+            } else {
+                self.manifests.client.keeps_failing(target.view, target.permit.repository()).await;
             }
         };
         let patience = self.timeouts.patience();
@@ -180,10 +181,10 @@ impl TagResolver {
             biased;
             answer = self.requests.send(request, limit) => Ok(answer),
             () = is_failing, if wait != Wait::Full && !is_patient => Err(unanswered(target, FAILING_WAIT)),
-            () = sleep(patience), if wait == Wait::Brief && !is_patient => match target.cached.movement() {
-                Movement::Moving => Err(Reply::Moved),
-                _ => Err(unanswered(target, patience)),
-            },
+            () = sleep(patience), if wait == Wait::Brief && !is_patient => {
+                let is_moving = target.cached.is_moving() && !target.cached.has_move_failed();
+                Err(if is_moving { Reply::Moved } else { unanswered(target, patience) })
+            }
         };
 
         let reply = match answer {

@@ -43,7 +43,7 @@ use crate::admission::{Admission, Served};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::Manifest;
-use crate::first_use::{Creator, FirstUses};
+use crate::first_use::{Creator, FirstUses, Goal};
 use crate::metadata_cache::MetadataCache;
 use crate::platforms::{self, MANIFESTS_MAX, SIGNATURE_MAX_BYTES};
 use crate::resolve::{Recheck, Resolved, Resolver, ServeError};
@@ -342,7 +342,7 @@ impl WarmUp {
         // Only a schedule warms up without a principal, and a maintainer has written that.
         let is_local = matches!(request.principal, Principal::Anonymous);
         let creator = Creator { principal: request.principal.clone(), address: None, is_local, request: None };
-        match self.first_uses.create(&wanted, &creator).await {
+        match self.first_uses.run(&wanted, &creator, Goal::Create).await {
             Ok(()) => self.candidates_of_all_teams(request, name),
             Err(reason) => {
                 let registry = self.snapshots.current().registry_argument(request.registry);

@@ -11,7 +11,6 @@ use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::limits;
 
 use super::repeats::REPEAT_PAUSE_MAX;
 use crate::error::{Result, UpstreamFault};
@@ -47,7 +46,7 @@ pub(crate) struct Pacing {
 
 impl Pacing {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { failures: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)), clock }
+        Self { failures: TtlCache::bounded(&clock), clock }
     }
 
     /// Waits until a request may be sent.

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The predicted outcome of a pull.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
     /// The ID of the virtual registry that the image is pulled through.
     pub registry_id: u64,
@@ -195,6 +195,7 @@ pub struct StoredImage {
 
 names! {
     /// Whether the cached copy may be served.
+    #[derive(Default)]
     Freshness {
         /// The cached copy is served without contacting the upstream.
         Fresh = "fresh",
@@ -203,6 +204,7 @@ names! {
         /// The cached copy is too old to be served.
         Expired = "expired",
         /// There is no cached copy that can be served without contacting an upstream.
+        #[default]
         Absent = "absent",
     }
 }

@@ -121,11 +121,9 @@ impl Findings<'_> {
 
         Explanation {
             registry_id: self.registry.registry.id.0,
-            image: String::new(),
             repository: self.repository.to_string(),
             name,
             reference: self.reference.to_string(),
-            pull_name: None,
             steps: self.steps(steps, freshness, asked_first),
             by_rules: self.rule_outcome(),
             refused: self.denial().map(ToString::to_string),
@@ -142,12 +140,8 @@ impl Findings<'_> {
             stored_elsewhere: !self.content.elsewhere.is_empty() && access.is_some(),
             stored_images: self.image.images.clone(),
             upstreams: (1..).zip(&self.registry.upstreams).map(|(at, view)| self.upstream(at, view)).collect(),
-            creates_upstream: false,
             needs_token: true,
-            source: None,
-            who_may_pull: None,
-            last_failure: None,
-            deletion: None,
+            ..Explanation::default()
         }
     }
 
